@@ -13,18 +13,22 @@ from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, confirm
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.validate import CheckResult
-from rmqcluster.deploy.hosts import layout, preflight
+from rmqcluster.deploy.hosts import certificates, layout, preflight
 from rmqcluster.deploy.hosts.change import HostsChange
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
 from rmqcluster.deploy.hosts.project import HostsProject
+from rmqcluster.deploy.pki.model import AuthorityStage
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import Consent, RolloutPlan
 from rmqcluster.deploy.rollout.questions import Observer
-from rmqcluster.deploy.rollout.rotation import CERTIFICATES, REDIS_PASS, chosen, is_continued
+from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, REDIS_PASS, chosen, is_continued
+from rmqcluster.deploy.rollout.text import refusal_text
 from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
 from rmqcluster.operate.targets.over_ssh import SshTarget
+
+_PEM_SECRETS = (CERTIFICATES, AUTHORITY)
 
 
 def advice_by_option() -> dict[str, str]:
@@ -65,26 +69,53 @@ def resize(target: SshTarget, size: str, options: PlanOptions) -> int:
 
 def rotate(target: SshTarget, names: Sequence[str], options: PlanOptions, *, everything: bool) -> int:
     """Roll out new values for the named secrets, or continue a rotation that was interrupted."""
+    from rmqcluster.deploy.pki import local  # the hosts have no `cryptography`
+
     project = target.project
     project.check()
     rotatable = [name for name in project.fingerprints if name != REDIS_PASS or project.redis_on]
     rotatable = [name for name in rotatable if not name.startswith("POSTGRES_")]
-    if project.tls is not TlsMode.OFF and not project.has_own_certificates:
-        rotatable.append(CERTIFICATES)
+    if project.tls is not TlsMode.OFF and not project.has_own_certificates and not project.provides_certificate:
+        rotatable += _PEM_SECRETS
     variables = chosen(names, rotatable, everything=everything)
     fleet = _contacted(target, lock=not options.only_plan)
     fleet.require_all()
     if not fleet.started:
         raise OperationRefused(f"secrets change only while all members serve, and none runs. First type:  {UP}")
     options = replace(options, agreed=(Consent.NEW_SECRET,))
-    if is_continued(variables, Observer(HostsPlatform(fleet, None)).observe(), str(UP), project.fingerprints):
+    observed = Observer(HostsPlatform(fleet, None)).observe()
+    ca_directory = project.directory / certificates.DIRECTORY
+    # The second of the CA's three changes rotates only certificates, and `rotate ca` has to continue that too.
+    is_replacing_ca = AUTHORITY in variables and local.stage(ca_directory) is not AuthorityStage.SINGLE
+    edits = {}
+    if is_continued([] if is_replacing_ca else variables, observed, str(UP), project.fingerprints):
         say("continuing the rotation that was interrupted", err=options.as_json)
-        return _roll_out(target, fleet, options, {})
-    edits = {name: secrets.token_urlsafe(environment.SECRET_BYTES) for name in variables if name != CERTIFICATES}
-    fleet.project = _edited(project, edits)
-    if CERTIFICATES in variables and options.only_plan:
+    else:
+        edits = {
+            name: secrets.token_urlsafe(environment.SECRET_BYTES) for name in variables if name not in _PEM_SECRETS
+        }
+        fleet.project = _edited(project, edits)
+        if any(name in variables for name in _PEM_SECRETS):
+            _renew_certificates(fleet, options, with_authority=AUTHORITY in variables)
+    code = _roll_out(target, fleet, options, edits)
+    if AUTHORITY in variables and not options.only_plan:
+        say(local.after_stage(ca_directory))
+    return code
+
+
+def _renew_certificates(fleet: HostFleet, options: PlanOptions, *, with_authority: bool) -> None:
+    """Issue new certificates, or advance the CA's replacement. What would be refused is refused before that."""
+    if options.only_plan:
         say("New certificates are issued when this runs, and each member restarts. Besides that:", err=options.as_json)
-    return _roll_out(target, fleet, options, edits, renew=CERTIFICATES in variables and not options.only_plan)
+        return
+    with waiting_for("the checks", say):
+        plan = HostsChange(fleet).plan()
+    if plan.refusals:
+        raise OperationRefused(refusal_text(plan))
+    if with_authority:
+        say(f"this change: {certificates.advance_authority(fleet)}")
+    else:
+        certificates.issue(fleet, fleet.project.tls, renew=True)
 
 
 def restart(target: SshTarget, options: PlanOptions) -> int:
@@ -129,11 +160,9 @@ def _contacted(target: SshTarget, *, lock: bool) -> HostFleet:
     return fleet
 
 
-def _roll_out(
-    target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: Mapping[str, str], *, renew: bool = False
-) -> int:
+def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: Mapping[str, str]) -> int:
     """Show the plan and, unless only that is wanted, get consent and roll it out. Return the exit code."""
-    change = HostsChange(fleet, renew=renew, reuse_secrets=options.reuse_secrets)
+    change = HostsChange(fleet, reuse_secrets=options.reuse_secrets)
     if redis_plan := change.redis_plan():
         code = rollout.show(redis_plan, options, unchanged="", where=target.name)
         if options.only_plan:
@@ -152,7 +181,9 @@ def _roll_out(
         environment.set_values(target.directory / layout.ENV, edits)
     with ended_in_order():
         change.platform.commit()
-        # Even without steps, this waits for a cluster that an interrupted run has left forming.
+        if not plan.steps:
+            with waiting_for("the members", say) as progress:
+                change.await_health(progress)
         rollout.follow(change.platform, plan, str(UP), "the members", yes=options.yes)
         change.platform.tidy()
     say(f"{target.name} is up. See: {STATUS}")

@@ -4,7 +4,7 @@ from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.cli.app_environment import AppEnvironment, say_left_out
-from rmqcluster.deploy.hosts import certificates, layout
+from rmqcluster.deploy.hosts import certificates
 from rmqcluster.deploy.hosts.project import HostsProject, host_of
 
 
@@ -25,5 +25,5 @@ def environment(project: HostsProject) -> AppEnvironment:
     if uses_tls and project.has_own_certificates:
         say_left_out(table.TLS_CA.name, "Set it to a copy of your CA's certificate")
     elif uses_tls:
-        settings[table.TLS_CA.name] = str(project.directory / certificates.DIRECTORY / layout.CA)
+        settings[table.TLS_CA.name] = certificates.ca_file(project)
     return settings

@@ -6,17 +6,19 @@ from dataclasses import replace
 from rmqcluster.base.commands import STATUS, UP
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
-from rmqcluster.base.retry import Retry
+from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.deploy.hosts import certificates, layout, preflight, redis_service, release
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
 from rmqcluster.deploy.hosts.wanted import WantedHosts
+from rmqcluster.deploy.rollout.loop import NotReplicated
 from rmqcluster.deploy.rollout.model import RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.tls import next_mode
 
 RECONNECT_SECONDS = 60.0
+SETTLE_SECONDS = 45.0
 
 
 class HostsChange:
@@ -84,14 +86,24 @@ class HostsChange:
             plan, warnings=(*checks.warnings, *plan.warnings), afterwards=(*plan.afterwards, *self._remaining_tls())
         )
 
+    def await_health(self, say: Say) -> None:
+        """Give a cluster that needs no change a short time to become healthy. Raises NotReplicated if it does not."""
+        observer = Observer(self.platform)
+        tell = changes(lambda text: say(f"  {text}"))
+        if trouble := Retry(SETTLE_SECONDS, 1.0).until_gone(lambda: tell(observer.survey().unsettled)):
+            raise NotReplicated(
+                f"there is nothing to change, but the cluster is not healthy: {trouble.rstrip('.')}. See: {STATUS}"
+            )
+
     def _warnings(self) -> Iterator[str]:
         fleet = self._fleet
         project = fleet.project
         yield from project.warnings
+        yield from self._wanted.certificates.warnings
         if spare := project.listed_hosts[project.size :]:
             yield f"{table.SIZE.name} is {project.size}, so no member is wanted on {', '.join(spare)}"
         if project.redis_on and project.has_own_certificates and self._wanted.tls is not TlsMode.OFF:
-            yield "with certificates of your own, TLS does not cover the Redis that `up` runs"
+            yield "with certificates that you put on the hosts, TLS does not cover the Redis that `up` runs"
         # The plan itself lists differences only for members that run.
         for facts in (fleet.facts[name] for name in fleet.wanted if name not in fleet.started):
             files = self._wanted.files_of(facts)

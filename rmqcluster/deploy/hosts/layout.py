@@ -24,6 +24,7 @@ PLUGINS = "enabled_plugins"
 DEFINITIONS = "definitions.json"
 CA = "ca.pem"
 CERTIFICATE = "member.pem"
+PUBLIC_CERTIFICATE = "public.pem"
 UNIT = "rmqcluster.service"
 LAUNCHER = "rmqcluster"
 NEEDRESTART = "needrestart.conf"
@@ -55,6 +56,7 @@ MEMBER_FILES = {
     **{name: ManagedFile(RABBITMQ / name) for name in OPERATOR_FILES},
     CA: ManagedFile(HOME / "issued" / CA, 0o644),
     CERTIFICATE: ManagedFile(HOME / "issued" / CERTIFICATE),
+    PUBLIC_CERTIFICATE: ManagedFile(HOME / "issued" / PUBLIC_CERTIFICATE),
     ENV: ManagedFile(HOME / ENV, 0o600),
     LAUNCHER: ManagedFile(PurePosixPath("/usr/local/bin") / LAUNCHER, 0o755),
     NEEDRESTART: ManagedFile(PurePosixPath("/etc/needrestart/conf.d/rmqcluster.conf"), 0o644),

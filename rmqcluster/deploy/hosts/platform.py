@@ -55,7 +55,7 @@ class HostsPlatform:
         self.remove([name for name in fleet.hosts if name not in fleet.wanted])
         fleet.call(fleet.hosts, "prune_releases", self._wanted.release.directory.name)
         record = fleet.record
-        current = self._wanted.project.fingerprints
+        current = self._wanted.project.fingerprints | self._wanted.certificates.fingerprints
         replaced = {old for name, old in record.secrets.items() if name in current} | {*record.replaced_secrets}
         staying = {name: fleet.hosts[name].destination for name in fleet.wanted}
         fleet.store(
@@ -230,6 +230,10 @@ class HostsPlatform:
     def _together(self, facts: HostFacts) -> str:
         if self._wanted is None:
             return ""
+        # Such a member could not reach the renewed Redis, without which no member is drained.
+        certificates = self._wanted.certificates
+        if facts.has_expired_certificate and certificates.ca and not certificates.fit(facts):
+            return "their certificate has expired, and the new one is from another CA"
         return together(facts.tls, self._wanted.tls, has_expired=facts.has_expired_certificate)
 
     def _seat(self, facts: HostFacts) -> Seat:

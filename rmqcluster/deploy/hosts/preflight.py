@@ -110,11 +110,16 @@ def version_refusals(fleet: HostFleet) -> Iterator[str]:
 
 
 def secret_refusals(fleet: HostFleet, wanted: WantedHosts) -> Iterator[str]:
-    """Refuse a `.env` from before a rotation."""
+    """Refuse a `.env` or certificates from before a rotation."""
     replaced = fleet.record.replaced_secrets
     if names := [name for name, fingerprint in wanted.project.fingerprints.items() if fingerprint in replaced]:
         yield (
             f".env has values of {', '.join(names)} that were replaced. Copy the current .env here or, "
+            f"to go back to them, type:  {Command('up --reuse-secrets')}"
+        )
+    if names := [name for name, fingerprint in wanted.certificates.fingerprints.items() if fingerprint in replaced]:
+        yield (
+            f"this directory has files that were replaced: {', '.join(names)}. Copy the current ones here or, "
             f"to go back to them, type:  {Command('up --reuse-secrets')}"
         )
 

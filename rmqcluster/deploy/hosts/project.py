@@ -17,6 +17,8 @@ from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import digest
+from rmqcluster.deploy.pki import provided
+from rmqcluster.deploy.pki.provided import ProvidedFiles
 from rmqcluster.deploy.rollout.model import SIZES
 from rmqcluster.deploy.rollout.rotation import group_of
 from rmqcluster.deploy.rollout.tls import parse_stage
@@ -27,16 +29,12 @@ REDIS_ON = "REDIS_ON"
 TLS = "TLS"
 TLS_NAMES = "TLS_NAMES"
 FILE_BYTES_MAX = 64 * files.MIB
-_FOR_UP = (HOSTS_VARIABLE, CLUSTER_ID, REDIS_ON, TLS, TLS_NAMES)  # members do not get these
+_FOR_UP = (HOSTS_VARIABLE, CLUSTER_ID, REDIS_ON, TLS, TLS_NAMES, *provided.VARIABLES)  # members do not get these
 _IDENTITY = (table.NODENAME, table.USE_LONGNAME, table.MNESIA_BASE, table.RABBITMQ_DIR)
 _DESTINATION = re.compile(r"(?:\w[\w.-]{0,63}@)?\w[\w.:-]{0,252}", re.ASCII)
 _NOT_ON_HOSTS = {
     **dict.fromkeys(("TASKS", "POSTGRES"), "`up` runs no schedulers, workers or PostgreSQL on hosts"),
     "PROXY": "`up` runs no proxy on hosts, but `haproxy` prints a configuration for yours",
-    **{
-        name: f"put the file on each host, and name it in RMQCLUSTER_{name}"
-        for name in ("TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_PUBLIC_CERT", "TLS_PUBLIC_KEY")
-    },
     **{variable: f"`up` installs the {name} of this directory" for name, variable in layout.OPERATOR_FILES.items()},
     **dict.fromkeys((table.HOST_ID.name, table.ADVERTISED_HOST.name), "all members would get the same value"),
 }
@@ -109,7 +107,17 @@ class HostsProject:
 
     @property
     def has_own_certificates(self) -> bool:
+        """Whether the operator puts the certificates on the hosts, so that `up` installs none."""
         return table.TLS_CERT.name in self.variables
+
+    @property
+    def provides_certificate(self) -> bool:
+        """Whether `up` installs the operator's certificate, in place of generated ones."""
+        return provided.CERT in self.variables or provided.KEY in self.variables
+
+    @property
+    def provided_files(self) -> ProvidedFiles:
+        return ProvidedFiles(self.directory, self.variables)
 
     @property
     def prefix(self) -> str:
@@ -169,6 +177,9 @@ class HostsProject:
                 yield f"remove {name}: `up` chooses it for the Redis of {REDIS_ON}"
             elif not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII) or re.search(r"[\r\n]", value):
                 yield f"{printable(name, 60)} cannot be passed on. Give a plain name, and a value of one line"
+        for name in provided.VARIABLES:
+            if name in self.variables and self.has_own_certificates:
+                yield f"remove {name} or {table.TLS_CERT.name}: the PEM files are either here, or on the hosts"
         if "@" in self.variables.get(table.NODENAME.name, ""):
             yield f"{table.NODENAME.name} is the same for all members. Leave out the @ and the host"
 

@@ -13,7 +13,7 @@ from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
 from rmqcluster.deploy.hosts.project import HostsProject
 from rmqcluster.deploy.hosts.release import PackedRelease
 from rmqcluster.deploy.rollout.files import file_differences, setting_differences
-from rmqcluster.deploy.rollout.rotation import CERTIFICATES, group_of
+from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, group_of
 
 _HEADING = b"# Written by `rmqcluster up`, which replaces any edit. Edit the .env in the cluster's directory instead.\n"
 _TLS_FILES = {
@@ -21,6 +21,7 @@ _TLS_FILES = {
     table.TLS_CERT.name: layout.CERTIFICATE,
     table.TLS_KEY.name: layout.CERTIFICATE,
 }
+_PUBLIC_FILES = dict.fromkeys((table.TLS_PUBLIC_CERT.name, table.TLS_PUBLIC_KEY.name), layout.PUBLIC_CERTIFICATE)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -42,8 +43,7 @@ class WantedHosts:
         """The variables of every member."""
         settings = self.project.member_settings
         settings |= {table.SIZE.name: str(self.project.size), table.TLS.name: str(self.tls)}
-        if self.issues_certificates:
-            settings |= {variable: str(layout.MEMBER_FILES[name].path) for variable, name in _TLS_FILES.items()}
+        settings |= {variable: str(layout.MEMBER_FILES[name].path) for variable, name in self._pem_files().items()}
         if self.project.redis_on:
             settings |= redis_service.client_settings(uses_tls=self.issues_certificates)
         return settings
@@ -56,7 +56,7 @@ class WantedHosts:
     def trial_files(self, host: HostFacts, directory: str) -> dict[str, bytes]:
         """Return the member's files for a validation in `directory`, with settings that point there."""
         names = {variable: name for name, variable in layout.OPERATOR_FILES.items()}
-        names |= _TLS_FILES if self.issues_certificates else {}
+        names |= self._pem_files()
         return self.files_of(host, {variable: f"{directory}/{name}" for variable, name in names.items()})
 
     def differences(self, host: HostFacts) -> Iterator[str]:
@@ -86,6 +86,14 @@ class WantedHosts:
         certificate = self.certificates.members.get(host.name)
         if self.issues_certificates and host.files.get(layout.CERTIFICATE, certificate) != certificate:
             yield CERTIFICATES
+        if self.issues_certificates and host.files.get(layout.CA, self.certificates.ca) != self.certificates.ca:
+            yield AUTHORITY
+
+    def _pem_files(self) -> dict[str, str]:
+        """Return the names of the PEM files that `up` installs, by the variables that point to them."""
+        if not self.issues_certificates:
+            return {}
+        return _TLS_FILES | _PUBLIC_FILES if self.certificates.public else _TLS_FILES
 
     def _files_without_env(self, host: HostFacts) -> dict[str, bytes]:
         files = {
@@ -96,6 +104,8 @@ class WantedHosts:
         }
         if self.issues_certificates:
             files |= {layout.CA: self.certificates.ca, layout.CERTIFICATE: self.certificates.members[host.name]}
+        if self.certificates.public:
+            files[layout.PUBLIC_CERTIFICATE] = self.certificates.public
         return files
 
     def _setting_differences(self, host: HostFacts, name: str) -> list[str]:

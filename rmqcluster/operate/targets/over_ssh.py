@@ -83,9 +83,12 @@ class SshTarget(ClusterTarget):
 
     @cached_property
     def _host(self) -> "SshHost":
-        """The first host whose member runs, or else the first that has the cluster's settings."""
+        """The first host whose member runs, or else the first that has the cluster's settings.
+
+        The host of Redis comes first: one that was away while Redis moved still asks the old Redis.
+        """
         fleet = self.fleet()
-        for destination in self.project.listed_hosts:
+        for destination in sorted(self.project.listed_hosts, key=lambda host: host != self.project.redis_on):
             fleet.contact([destination])
             if fleet.started:
                 return fleet.hosts[next(iter(fleet.started))]

@@ -2,9 +2,12 @@
 
 import pytest
 
-from rmqcluster.deploy.hosts import layout, ssh
+from rmqcluster.deploy.hosts import change, layout, ssh
 from rmqcluster.deploy.hosts.facts import UnitState, digest
+from rmqcluster.deploy.rollout.loop import NotReplicated
 from rmqcluster.deploy.rollout.model import COOKIE, Intent, Underway
+from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.survey import Survey
 from rmqcluster.errors import Busy, PlatformUnavailable
 from tests.deploy.hosts.mock_hosts import REDIS, THREE
 
@@ -180,3 +183,11 @@ def test_only_the_releases_in_use_are_kept(site):
     site.change().platform.tidy()
 
     assert [path.name for path in host.path(layout.RELEASES).iterdir()] == ["0.2-previous"]
+
+
+def test_without_a_change_a_degraded_cluster_is_reported_with_its_reason(site, monkeypatch):
+    monkeypatch.setattr(change, "SETTLE_SECONDS", 0)
+    monkeypatch.setattr(Observer, "survey", lambda _: Survey(unsettled="a disk alarm"))
+
+    with pytest.raises(NotReplicated, match="nothing to change, but the cluster is not healthy: a disk alarm"):
+        site.change().await_health(print)

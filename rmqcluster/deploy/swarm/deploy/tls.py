@@ -17,8 +17,9 @@ from pathlib import Path
 
 from rmqcluster.base.commands import DOWN_UP, UP
 from rmqcluster.base.config import parse
+from rmqcluster.deploy.pki import provided
 from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
-from rmqcluster.deploy.pki.provided import CA, CERT, KEY, ProvidedFiles, authority_change_steps
+from rmqcluster.deploy.pki.provided import ProvidedFiles, authority_change_steps
 from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.deploy import public_certificate
 from rmqcluster.deploy.swarm.deploy.public_certificate import pem_file
@@ -30,6 +31,9 @@ from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.wiring import given
 from rmqcluster.errors import ConfigurationError
 
+CA = provided.CA
+CERT = provided.CERT
+KEY = provided.KEY
 NAMES = "TLS_NAMES"  # the variable of `.env` that lists more host names to certify
 ANY_MEMBER = "rabbitmq"  # the name that all members share on the stack's network
 
