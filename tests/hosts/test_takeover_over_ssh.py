@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
-from tests.hosts.ssh_rig import Workstation, install
 from tests.support.releases import unpack
 from tests.support.systemd.testbed import systemd_hosts
+from tests.support.systemd.workstation import Workstation, install
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1800)]
 

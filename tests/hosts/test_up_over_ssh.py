@@ -9,8 +9,9 @@ import ssl
 import pytest
 
 from rmqcluster.errors import ExitCode
-from tests.hosts.ssh_rig import Workstation, install
+from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.systemd.testbed import SUDO_USER, systemd_hosts
+from tests.support.systemd.workstation import Workstation, install
 
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]
 
@@ -141,6 +142,39 @@ def test_the_host_of_redis_comes_back_from_a_reboot_by_itself(shop):
 
 
 @pytest.mark.slow
+def test_a_host_that_returns_with_the_old_redis_takes_no_lease_and_is_corrected(shop):
+    shop.set(REDIS_ON="mq3")
+    shop.type("up")
+    returning = shop.hosts["mq3"]
+
+    with shop.counted_traffic():
+        returning.power_off()
+        shop.set(REDIS_ON="mq1")
+        assert "Redis is in place" in shop.type("up", code=ExitCode.DEGRADED)
+        returning.power_on()
+        await_log(returning, "Server startup complete")
+        shop.type("status", code=ExitCode.DEGRADED)
+        assert_has_no_lease(returning)
+        before = shop.invocations()
+        shop.type("up")
+
+    assert len(shop.versions()) == 3
+    assert shop.invocations() == before
+    returning.type("! systemctl is-active rmqcluster-redis")
+
+
+def await_log(host, text):
+    wait_until(lambda: text in host.type("journalctl --boot --unit=rmqcluster"), 2 * PATIENCE_SECONDS, text, 2)
+
+
+def assert_has_no_lease(host):
+    """Check that this host runs a Redis, in which nobody acts for the cluster."""
+    login = ". /etc/rmqcluster/.env; export REDISCLI_AUTH=$REDIS_PASS; [ $REDIS_TLS = false ] || tls=--tls"
+    client = "redis-cli $tls --cacert /etc/rmqcluster/issued/ca.pem -p $REDIS_PORT --user rmqcluster"
+    assert host.type(f"{login}; {client} pttl rabbitmq:monitor:lease") == "-2\n"
+
+
+@pytest.mark.slow
 def test_the_dead_host_of_redis_is_replaced_without_restarting_the_others(shop):
     before = shop.invocations()
 
@@ -154,6 +188,13 @@ def test_the_dead_host_of_redis_is_replaced_without_restarting_the_others(shop):
     assert set(shop.versions()) == {"mq2", "mq3", "mq4"}
     assert len(shop.invocations().items() & before.items()) == 2
     assert "mq1" not in shop.type("doctor")
+
+    with shop.counted_traffic():
+        shop.hosts["mq1"].power_on()
+        await_log(shop.hosts["mq1"], "FORGOTTEN")
+        assert_has_no_lease(shop.hosts["mq1"])
+        assert set(shop.versions()) == {"mq2", "mq3", "mq4"}
+    shop.hosts["mq1"].power_off()
 
 
 @pytest.mark.slow
@@ -169,6 +210,7 @@ def test_definitions_and_everyday_commands_need_no_restart(shop):
     assert "it's $(new)" in shop.type("queues")
     shop.type("provision", "--plan", "--file", "definitions.json")
     shop.type("doctor", "--connect")
+    assert "/fog" in shop.type("shell", "rabbitmq", "--", "rabbitmqctl", "list_vhosts")
     shop.type("backup", "shop.zip")
     shop.type("restore", "--plan", "shop.zip")
     assert "mq3:5672" in shop.type("haproxy")

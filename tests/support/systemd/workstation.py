@@ -33,12 +33,13 @@ class Workstation:
         self.hosts = testbed.hosts
         self.directory = directory
         self.printed = ""
+        self.program = ["-m", "rmqcluster"]  # the arguments of Python that start the command
         self._environment = {**os.environ, **testbed.ssh_environment, "PYTHONPATH": str(installed)}
         directory.mkdir(exist_ok=True)
 
     def start(self, *words: str) -> subprocess.Popen[str]:
         return subprocess.Popen(
-            ["timeout", "--foreground", str(COMMAND_SECONDS), sys.executable, "-m", "rmqcluster", *words],
+            ["timeout", "--foreground", str(COMMAND_SECONDS), sys.executable, *self.program, *words],
             cwd=self.directory,
             env=self._environment,
             stdin=subprocess.DEVNULL,
@@ -60,6 +61,11 @@ class Workstation:
         self.printed += output
         assert command.returncode == code, output
         return output
+
+    def ssh(self, host: str, script: str) -> None:
+        """Log in to a host, and run a script that has to succeed."""
+        argv = ["ssh", "-n", host, script]
+        subprocess.run(argv, env=self._environment, timeout=COMMAND_SECONDS, check=True)
 
     @property
     def project(self) -> HostsProject:
