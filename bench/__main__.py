@@ -22,6 +22,7 @@ from bench import (
     migration,
     mover,
     outage,
+    over_ssh,
     pause,
     proxy,
     queues,
@@ -49,6 +50,7 @@ class Group:
     measure: Callable[[int, Say], list[Row]]
     times: int
     unit: str
+    hosts_version: Callable[[], str] | None = None  # of RabbitMQ, if the group runs on test hosts that bring their own
 
 
 LOSS = "A member is lost"
@@ -70,6 +72,7 @@ GROUPS = {
     "healing": Group(LOSS, "Healing", healing.measure, 3, "rounds"),
     "pause": Group(LOSS, "What a publisher sees", pause.measure, 10, "kills of each"),
     "rollout": Group(CHANGES, "A rolling change", rollout.measure, 3, "rounds of each"),
+    "ssh": Group(CHANGES, "A rolling restart over ssh", over_ssh.measure, 2, "rounds of each", over_ssh.version),
     "rotation": Group(CHANGES, "A cookie rotation", rollout.measure_rotations, 5, "rotations"),
     "conversion": Group(CHANGES, "A conversion", conversion.measure, 5, "conversions"),
     "definitions": Group(CHANGES, "An edit of the definitions", definitions.measure, 3, "rounds"),
@@ -105,7 +108,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
         print(how, *(row.with_verdict() for row in rows), sep="\n", flush=True)
         if not asked.dry:  # after each group: one that fails takes nothing away from those before
             old = REPORT.read_text() if REPORT.exists() else ""
-            REPORT.write_text(report(old, group.subject, group.title, how, rows))
+            hosts_version = group.hosts_version() if group.hosts_version else ""
+            REPORT.write_text(report(old, group.subject, group.title, how, rows, hosts_version))
 
 
 if __name__ == "__main__":

@@ -85,18 +85,20 @@ def _with_table(group: str, series: str, table: str) -> str:
     return "\n" + "".join(f"\n**RabbitMQ {name}:** {tables[name]}" for name in ordered) + separator + remarks
 
 
-def report(old: str, subject: str, title: str, how: str, rows: Sequence[Row]) -> str:
+def report(old: str, subject: str, title: str, how: str, rows: Sequence[Row], hosts_version: str = "") -> str:
     """Return the document with these rows as this series' table of the group `title`.
 
     `how` is the command and how often it measured. The table names its machine unless the introduction does.
-    A new group goes to the end of its subject.
+    A new group goes to the end of its subject. `hosts_version` is that of RabbitMQ on test hosts, if they were used.
     """
     introduction, subjects = _sections(old or HEAD, "##")
     preface, groups = _sections(subjects.get(subject, "\n"), "###")
     measured_on = machine()
     caption = f"{how}, {datetime.now(UTC):%Y-%m-%d}" + ("." if measured_on in introduction else f": {measured_on}")
+    if hosts_version:
+        caption += f" The hosts are containers with Debian's RabbitMQ {hosts_version}, Redis and Python."
     lines = [caption, "", *COLUMNS, *(row.for_report() for row in rows if row.in_report), ""]
-    series = ".".join(version().split(".")[:2])
+    series = ".".join((hosts_version or version()).split(".")[:2])
     groups[title] = _with_table(groups.get(title, ""), series, "\n".join(lines))
     subjects[subject] = _joined(preface, "###", groups)
     return _joined(introduction, "##", subjects)
