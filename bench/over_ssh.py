@@ -42,9 +42,8 @@ def compare(shop: Workstation, rounds: int, say: Say) -> list[Row]:
         for turn in range(rounds):
             ours.append(_seconds(shop, _by_restart))
             theirs.append(_seconds(shop, _by_hand))
-            say(
-                f"round {turn + 1}/{rounds}: {ours[-1]:.1f} s, by hand {theirs[-1]:.1f} s, load {os.getloadavg()[0]:.1f}"
-            )
+            load = os.getloadavg()[0]
+            say(f"round {turn + 1}/{rounds}: {ours[-1]:.1f} s, by hand {theirs[-1]:.1f} s, load {load:.1f}")
     ratio = middle(ours) / middle(theirs)
     what = "duration of `restart` on three hosts"
     by_hand = f"by hand: {spread(theirs)}"

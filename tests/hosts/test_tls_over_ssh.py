@@ -53,7 +53,7 @@ def test_expired_certificates_are_renewed(shop, monkeypatch):
     if first_run.returncode and "expired" in output:
         pytest.skip("the expiry came before the cluster had started")
     assert first_run.returncode == 0, output
-    wait_until(lambda: not accepted(shop, ca), LIFE_SECONDS + PATIENCE_SECONDS, "the certificates expire", 3)
+    wait_until(lambda: not accepted(shop, ca), LIFE_SECONDS + PATIENCE_SECONDS, "the certificates expire")
 
     assert "together: their certificate has expired" in shop.type("up", "--yes")
 

@@ -164,7 +164,7 @@ def test_a_host_that_returns_with_the_old_redis_takes_no_lease_and_is_corrected(
 
 
 def await_log(host, text):
-    wait_until(lambda: text in host.type("journalctl --boot --unit=rmqcluster"), 2 * PATIENCE_SECONDS, text, 2)
+    wait_until(lambda: text in host.type("journalctl --boot --unit=rmqcluster"), 2 * PATIENCE_SECONDS, text)
 
 
 def assert_has_no_lease(host):
