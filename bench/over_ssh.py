@@ -23,7 +23,7 @@ BY_HAND = 'rmqcluster drain "$(hostname -s)" --wait --yes && systemctl restart r
 def version() -> str:
     """Return the version of the hosts' RabbitMQ, which is Debian's."""
     [directory] = (system_root() / "usr/lib/rabbitmq/lib").glob("rabbitmq_server-*")
-    return directory.name.partition("-")[2]
+    return str(directory.name).partition("-")[2]
 
 
 def measure(rounds: int, say: Say) -> list[Row]:
