@@ -107,7 +107,7 @@ def evaluate_instead(session: Session, node: str, closed: ApiClosed, expression:
     Raises BrokerUnavailable, whose message names the setting that closes the API.
     """
     try:
-        cookie = keyring(session.settings).own or members_cookie(session)
+        cookie = members_cookie(session)
         return evaluator(session, cookie)(node, expression, seconds)
     except (CommandFailed, ConfigurationError) as error:
         raise BrokerUnavailable(f"{closed}. The cookie did not work in its place: {error}") from error
@@ -142,10 +142,10 @@ def administrator(session: Session) -> ManagementClient:
 
 
 def members_cookie(session: Session) -> Secret:
-    """Return the Erlang cookie in the settings. Raises ConfigurationError if there is none."""
+    """Return the Erlang cookie that the brokers use, also during a rotation. Raises ConfigurationError without one."""
     if not session.settings.cookie:
         raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the members' cookie, or run this on a member")
-    return session.settings.cookie
+    return keyring(session.settings).own or session.settings.cookie
 
 
 def evaluator(session: Session, cookie: Secret, *, repeatable: bool = False) -> Callable[[str, str, float], Any]:

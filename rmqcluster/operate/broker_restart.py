@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Any
 
 from rmqcluster.base.commands import STATUS
-from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import Say
 from rmqcluster.broker.erlang import json_answer
@@ -74,7 +73,7 @@ def why_wait(report: QueueReport, node: str) -> str | None:
 
 
 def _evaluator(session: Session) -> Evaluate:
-    return evaluator(session, keyring(session.settings).own or members_cookie(session))
+    return evaluator(session, members_cookie(session))
 
 
 def _check_queues(evaluate: Evaluate, view: StoreView, node: str) -> None:

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Mapping
 
 from rmqcluster.base.commands import Advice, ToolCommand, with_names
-from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.steps import steps
 from rmqcluster.broker.replicas.federation import DEADLINE_SECONDS, SURVEY, ExchangeLinks, surveyed
 from rmqcluster.cluster.control.members import broker_views
@@ -33,7 +32,7 @@ def federation_links(session: Session, view: StoreView | None, ask: Callable[[st
         return []
     nodes = sorted(session.brokers if view is None else broker_views(view))
     try:
-        evaluate = evaluator(session, keyring(session.settings).own or members_cookie(session), repeatable=True)
+        evaluate = evaluator(session, members_cookie(session), repeatable=True)
         answers = {node: surveyed(evaluate(node, SURVEY, DEADLINE_SECONDS)) for node in nodes}
     except (CommandFailed, ConfigurationError) as error:
         return [Finding(ABOUT, Level.UNKNOWN, f"the links were not checked: {shown(str(error))}")]

@@ -110,8 +110,10 @@ def test_a_rotation_that_is_killed_is_continued(shop):
             assert any(": restarted" in line for line in first_run.stdout)
             os.killpg(first_run.pid, signal.SIGKILL)
         new = shop.project.variables
-        assert "continuing the rotation" in shop.type("rotate", *names)
+        output = shop.type("rotate", *names)
 
+    assert "continuing the rotation" in output
+    assert "another cookie" not in output
     assert shop.project.variables == new
     assert all(old[name] != new[name] for name in names)
     assert set(shop.on_members("cat /var/lib/rabbitmq/.erlang.cookie").values()) == {new[names[0]]}

@@ -14,7 +14,6 @@ from urllib.parse import parse_qsl, urlsplit
 import click
 
 from rmqcluster.base.commands import DEMO
-from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.process import programs
 from rmqcluster.base.process.programs import Completed
@@ -76,7 +75,7 @@ def shell(target: LocalTarget, part: str, arguments: Sequence[str]) -> int:
     """Open a member's shell, redis-cli or psql on the demo, or run a tool of RabbitMQ. Return the exit code."""
     if isinstance(target, HostsTarget) and is_tool_call(part, arguments):
         settings = target.session.settings
-        cookie = keyring(settings).own or members_cookie(target.session)
+        cookie = members_cookie(target.session)
         with ended_in_order():
             return Remote(settings, os.environ, [cookie]).attach(cookie, *arguments)
     if part == RABBITMQ:

@@ -6,6 +6,7 @@ few seconds each.
 
 from collections.abc import Callable
 
+from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.node import mover
@@ -31,7 +32,7 @@ def connect(session: Session, version: str, node: str, vhost: str, source: str, 
     Raises CannotMoveInside if this RabbitMQ `version` is not supported, the cookie is missing, or the trial fails.
     """
     release_series = series(version)
-    cookie = session.settings.cookie
+    cookie = keyring(session.settings).own or session.settings.cookie
     # The Erlang code calls RabbitMQ's internal functions, so it runs only on versions that it is known to fit.
     if release_series is None or release_series > NEWEST or is_older(version, OLDEST):
         raise CannotMoveInside(f"rmqcluster cannot do that on RabbitMQ {printable(version)}")
