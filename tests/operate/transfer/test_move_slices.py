@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.base.config.load import load
 from rmqcluster.broker.node.mover import MoveSlice
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.messages import broker_mover
@@ -48,7 +49,7 @@ def test_a_stop_says_how_far_the_move_came():
 
 @pytest.mark.parametrize("version", ["3.10.8", "9.0.0", "None"])
 def test_a_broker_whose_internals_are_unknown_is_left_to_amqp(version):
-    session = SimpleNamespace(settings=SimpleNamespace(cookie="cookie"))
+    session = SimpleNamespace(settings=load({"RABBITMQ_ERLANG_COOKIE": "cookie"}, None, role="client"))
 
     with pytest.raises(broker_mover.CannotMoveInside, match=version):
         broker_mover.connect(session, version, "rabbit@a", "/", "a", "b")
