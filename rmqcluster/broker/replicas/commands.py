@@ -259,7 +259,9 @@ class Replicas:
         ends_at = self._monotonic() + FORGET_SECONDS
         ignored_kinds = (QueueKind.CLASSIC, QueueKind.STREAM) if leave_streams else (QueueKind.CLASSIC,)
         command_error = ""
-        if node in self.queues().members:
+        first_report = self.queues()
+        if node in first_report.members:
+            self._remove_stopped_replicas(first_report, node, ends_at)
             try:
                 self._tools.run("rabbitmqctl", "forget_cluster_node", node, deadline_seconds=FORGET_COMMAND_SECONDS)
             except CommandFailed as error:
@@ -287,6 +289,24 @@ class Replicas:
         """Delete these queues, none of whose replicas is left. The caller must have the operator's consent."""
         for chunk in _chunks([[queue.vhost, queue.name] for queue in queues], NAMES_AT_ONCE):
             self._tools.eval_json(json_call(_DELETE_QUEUES, as_json(chunk)), deadline_seconds=SHRINK_SECONDS)
+
+    def _remove_stopped_replicas(self, report: QueueReport, node: str, ends_at: float) -> None:
+        """Remove the replicas that working quorum queues have on `node`, many at a time, unless that member runs.
+
+        Before 4.3, `forget_cluster_node` takes one queue after the other, and tries to reach the node for each. If its
+        host is silent, every attempt takes 7 s.
+        """
+        if node in report.running:
+            return
+        working = [
+            queue for queue in report.queues if queue.kind is QueueKind.QUORUM and queue.leader in report.running
+        ]
+        names = [[queue.vhost, queue.name] for queue in working if node in queue.members]
+        for chunk in _chunks(names, NAMES_AT_ONCE):
+            if self._monotonic() >= ends_at:
+                raise CommandFailed(f"{node} has too many replicas to remove in one attempt. The next one continues")
+            expression = json_call(_DELETE_MEMBERS, as_json(node), as_json(chunk))
+            self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
 
     def _listing(self, node: str) -> list[str]:
         """Return who still lists `node`: running members, including any that did not answer, and the stream

@@ -138,9 +138,21 @@ def test_grow_first_takes_replicas_off_forgotten_nodes() -> None:
     assert tools.replicas == {A, B, C}
 
 
+@pytest.mark.parametrize(
+    ("running", "first"), [({A, C}, "shrink"), ({A, B, C}, "rabbitmqctl forget_cluster_node rabbit@b")]
+)
+def test_forget_first_removes_the_replicas_of_a_member_only_if_it_is_down(running: set[str], first: str) -> None:
+    """RabbitMQ's command would wait for a silent host once for each queue."""
+    tools = Tools(replicas={A, B, C}, running=running)
+    acts(tools).forget(B)
+
+    assert tools.done[0] == first
+    assert (tools.members, tools.replicas) == ({A, C}, {A, C})
+
+
 def test_forget_looks_for_what_is_left() -> None:
     """A forget that reports trouble with the node out goes on with what was left of it."""
-    tools = Tools(replicas={A, B}, running={A, C}, refuses=CommandFailed("could not shrink"))
+    tools = Tools(replicas={A, B}, running={A, C}, leader=None, refuses=CommandFailed("could not shrink"))
     acts(tools).forget(B)
 
     assert tools.done == ["rabbitmqctl forget_cluster_node rabbit@b", "shrink"]
