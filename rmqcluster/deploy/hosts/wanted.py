@@ -56,6 +56,8 @@ class WantedHosts:
     def trial_files(self, host: HostFacts, directory: str) -> dict[str, bytes]:
         """Return the member's files for a validation in `directory`, with settings that point there."""
         names = {variable: name for name, variable in layout.OPERATOR_FILES.items()}
+        if layout.DEFINITIONS not in self.files:  # unlike the others, this file has to exist if it is named
+            del names[layout.OPERATOR_FILES[layout.DEFINITIONS]]
         names |= self._pem_files()
         return self.files_of(host, {variable: f"{directory}/{name}" for variable, name in names.items()})
 
