@@ -367,6 +367,7 @@ class Observation(_Answered):
     faulty_since: float | None = None  # this member stalls, or has a bad link to another
     faulty_at: float = 0.0  # when that was last the case
     aside: Aside | None = None
+    was_unprovisioned: bool = False  # its broker last had no stamp, and no other lease holder was seen since
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "answers", {})

@@ -86,7 +86,7 @@ def announcement(
         state=decision.state,
         held=decision.held,
         wanted=o.wanted_stamp,
-        stamp=o.broker.stamp,
+        stamp="" if o.was_unprovisioned else o.broker.stamp,
         origin=identity.origin,
         covers=o.broker.covers,
         missed=missed_by(o)[o.me],

@@ -115,6 +115,7 @@ class Memory:
     hopeless_since: float = 0.0  # the last time at which the broker ran, or there was a founding or a member to join
     counted_at: float = 0.0  # when the generation of the disk last rose
     provisioned_at: float = 0.0  # when this supervisor last provisioned; stamps that were read earlier are outdated
+    was_unprovisioned: bool = False
     wanted: str | None = None  # the stamp that this member wants, as of the last time the cluster's stamp was known
     counts: Counts = field(default_factory=dict)  # for the metrics
     lost_at: float | None = None  # when a member was lost; None once all queues are fully replicated again
@@ -266,6 +267,16 @@ class Memory:
             self.recovery_seconds = self.recovery_seconds.plus(o.now - self.lost_at)
             self.lost_at = None
 
+    def follow_stamp(self, identity: Identity, broker: BrokerState, view: StoreView | None) -> None:
+        """Remember that nothing is provisioned, until the broker says otherwise or another member holds the lease.
+
+        The stamp is read anew after each gap in Redis's answers. The cluster must not look healthy meanwhile.
+        """
+        if broker.stamp is not None:
+            self.was_unprovisioned = not broker.stamp
+        elif view is not None and view.lease is not None and view.lease.instance != identity.instance:
+            self.was_unprovisioned = False
+
     def follow_maintenance(self, answers: ProbeAnswers, busy: str | None) -> None:
         """Take over the broker's own report of whether it is drained, since `rabbitmq-upgrade` can change that too.
 
@@ -338,6 +349,7 @@ def observe(
         memory.fails_alone_since = None
     memory.observed_at = now
     broker = _with_facts(broker, answers.provisioned if facts and is_stamp_current else None)
+    memory.follow_stamp(identity, broker, reading.view)
     observation = Observation(
         now=now,
         policy=policy,
