@@ -261,6 +261,8 @@ def test_a_blank_disk_under_a_name_that_only_a_queue_lists(heal):
     node = cluster.queues["solo"].leader
     lose_disk(world, node)
     del cluster.members[node]
+    await_hold(world, HoldKind.BLANK_DISK)
+    world.state.events.clear()  # before its hold, the node may have asked to join, which has to be refused
 
     assert verbs(heal(world, {"remove the obstacle": lambda: cluster.queues.pop("solo")})) == ["remove"]
 
@@ -374,6 +376,24 @@ def test_a_node_without_a_place(heal, replaces):
     by_hand = {} if replaces else {"stop it": lambda: stop(world, NEW)}
 
     assert heal(world, by_hand, decline=("replace",)) == [f"forget {N3}" if replaces else "stop it"]
+
+
+@ends(HoldKind.JOINS_LATER)
+@pytest.mark.parametrize("returns", [True, False])
+def test_two_nodes_that_would_join_while_one_member_of_three_is_down(heal, returns):
+    world = new_world(size=5, start_at=(0.0, 0.0, 0.0, 3 * NOTICE_SECONDS, 3 * NOTICE_SECONDS))
+    run(world, 2 * NOTICE_SECONDS)
+    kill(world, N3)
+    run(world, NOTICE_SECONDS)
+
+    def start_a_blank_one():
+        world.wipe(N3, broker_only=False)
+        start(world, N3)
+
+    if returns:
+        assert verbs(heal(world, {f"bring {N3} back": lambda: start(world, N3)})) == ["bring"]
+    else:
+        assert verbs(heal(world, {"start 1 more": start_a_blank_one}, decline=("replace",))) == ["forget", "start"]
 
 
 @ends(HoldKind.RENAMED)

@@ -28,6 +28,7 @@ class HoldKind(StrEnum):
     BLANK_DISK = auto()  # its disk is blank, but the cluster knows its name
     ALL_BLANK = auto()  # Redis remembers a cluster, but no disk does
     NO_PLACE = auto()  # the cluster already has as many members as its configured size
+    JOINS_LATER = auto()  # its join could cost the members their majority, because one of them is down
     COOKIE = auto()  # the cluster in Redis uses another Erlang cookie
     VERSION = auto()  # its RabbitMQ version does not suit its disk or its peers
     NOT_ADOPTED = auto()  # the cluster is not adopted yet

@@ -297,6 +297,7 @@ def put_off_join(o: Observation) -> Outcome:
             f"bring {missing} back; this node then joins by itself",
             Advice("if it is gone for good: ", Command(f"forget {missing}")),
         ),
+        HoldKind.JOINS_LATER,
     )
 
 
