@@ -53,3 +53,10 @@ def test_a_slow_redis_does_not_make_a_cluster_without_accounts_look_healthy() ->
 
     assert not result.failure, result
     assert any("n1#1" in line and "unproven [650]" in line for line in result.lines), result
+
+
+def test_a_lease_holder_whose_disk_hangs_finishes_adding_replicas_before_another_begins() -> None:
+    result = run_seed(3000330, tracing=True)
+
+    assert not result.failure, result
+    assert any("n3#2" in line and "[710] the disk" in line for line in result.lines), result

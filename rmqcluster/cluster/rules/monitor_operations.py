@@ -209,6 +209,15 @@ def joiner_lacks_replicas(o: Observation) -> bool:
     return has_arrived and o.busy is None and replicas_missing(o)
 
 
+def growing_for_join(o: Observation) -> bool:
+    """Tell whether this member is adding the replicas of a join, and its broker can finish that.
+
+    The record does not name who does this part, so the next lease holder would add them at the same time.
+    """
+    is_growing = join_under_way(o) and under_way(o).ready and o.busy == under_way(o).kind
+    return is_growing and o.view is not None and o.view.sees_majority() and o.stop_asked_at is None
+
+
 def join_is_complete(o: Observation) -> bool:
     """Tell whether the subject of a join is a registered member, and all queues are fully replicated.
 
@@ -380,6 +389,7 @@ def complete_retirement(o: Observation) -> Outcome:
 RULES = (
     Rule(705, (operation_abandoned,), end_abandoned, "an abandoned operation would block all others"),
     *section(cannot_act,
+        Rule(708, (lease_is_mine, growing_for_join), idle, "one member at a time adds replicas"),
         Rule(710, (lease_is_mine,), release, "only a member whose broker sees a majority holds the lease"),
         Rule(720, (), idle, "this member cannot act for the cluster"),
     ),

@@ -289,3 +289,13 @@ def test_755_looks_until_the_join_is_complete(changes: dict[str, Any]) -> None:
 def test_760_pause_stops_acts() -> None:
     """760: an operator asked for no automatic act."""
     fires(760, replace(c_silent(), store=replace(c_silent().store, paused="maintenance")))  # type: ignore[type-var]
+
+
+def test_708_an_unfit_holder_keeps_the_lease_only_while_it_adds_the_replicas_of_a_join():
+    o = c_wiped()
+    joining = replace(o.store, operation=operation(OperationKind.JOIN, C, ready=True), members=frozenset({B}))
+    growing = o.but(store=joining, busy=OperationKind.JOIN)
+
+    fires(708, growing)
+    for changes in ({"busy": None}, {"view": replace(o.view, running=frozenset({A}))}, {"stop_asked_at": NOW}):
+        fires(710, growing.but(**changes), act.ReleaseLease)
