@@ -337,6 +337,8 @@ def client(settings: Settings, name: str | None, at: str | None) -> Iterator[Fin
         (candidate for candidate in vhost_names if account in admitted(settings.accounts, candidate)),
         account.vhost or vhost_names[0],
     )
+    if name and account.vhost:
+        vhost = account.vhost  # the one in this application's URL
     over_tls = tls_port is not None or (settings.tls.is_on and port == settings.tls.amqp_port)
     login = f"{account.name} at {host}:{port}{' over TLS' * over_tls}, virtual host {shown(vhost)}"
     try:

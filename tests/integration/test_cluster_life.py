@@ -221,7 +221,8 @@ def test_doctor_proves_that_a_client_can_work(formed: Cluster) -> None:
     assert "connection limits: no account has one" in said
     assert "OK       client: admin at 127.0.0.1:" in said
     assert "came back" in said
-    assert "came back" in formed.cli(2, "doctor", "--connect", "--account", "app1").stdout
+    report = formed.cli(2, "doctor", "--connect", "--account", "app1", "--json").stdout
+    assert "virtual host app1: a confirmed message went through a quorum queue and came back" in report
     said = formed.cli(2, "doctor", "--connect", "--account", "worker1").stdout
     assert "could not declare a quorum queue: the broker refused it" in said
     assert "a worker's may not declare" in said
