@@ -14,6 +14,7 @@ def half_forgotten(world, node):
     world.changed()
     world.start(node)
     run_until(world, lambda: "FORGOTTEN" in held(world, node))
+    run(world, 1.0)  # until the hold is in Redis, where commands look for it
 
 
 def refusals(world):

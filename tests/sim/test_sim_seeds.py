@@ -30,6 +30,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (2711010, ("n3#1", "member [530]")),
         (2801495, ("n3#1", "[751]")),
         (2806318, ("n3#4", "[444]")),
+        (3100843, ("n2#6", "[465]")),
     ],
     ids=[
         "a joiner restarts with the data of an abandoned founding",
@@ -38,6 +39,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a founder announces a list from before the join",
         "a member is damaged before its replacement has ended",
         "a fourth member would join while one of three is down",
+        "the only disk that is left is damaged",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

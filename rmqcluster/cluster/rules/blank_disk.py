@@ -81,6 +81,12 @@ def only_blank_disks_present(o: Observation) -> bool:
     )
 
 
+def only_damaged_data_present(o: Observation) -> bool:
+    """Tell whether some nodes have data, and all of those are held because it is damaged."""
+    with_data = [peer for peer in evidence.others(o).values() if peer.has_identity]
+    return bool(with_data) and all(peer.damage and peer.held for peer in with_data)
+
+
 def claim_already_used(o: Observation) -> bool:
     """Tell whether a broker has already begun to boot on this disk for the current claim.
 
@@ -182,6 +188,16 @@ def hold_all_blank(o: Observation) -> Outcome:
     )
 
 
+def hold_for_damaged(o: Observation) -> Outcome:
+    """Hold this node, because no member can serve until the operator has decided about damaged files."""
+    damaged = ", ".join(evidence.identities(o))
+    return holding(
+        f"BLANK DISK, and nobody to join: the only data that is present, on {damaged}, is damaged.",
+        steps("start a member that has a sound disk", f"if there is none, follow the advice for {damaged}"),
+        HoldKind.BLANK_DISK,
+    )
+
+
 def exit_without_master(o: Observation) -> Outcome:
     text = (
         f"no proven master for {o.policy.master_wait_seconds:g} s and the disk is blank: {missing_for_founding(o)}; "
@@ -241,6 +257,7 @@ RULES = section(broker_down,
     Rule(450, (target_known,), join, "a blank node joins the proven master"),
     Rule(460, (cluster_exists, only_blank_disks_present), hold_all_blank,
          "founding again would create a second cluster under one prefix"),
+    Rule(465, (only_damaged_data_present,), hold_for_damaged, "no master appears until the operator decides"),
     Rule(470, (cluster_exists, master_wait_over), exit_without_master, "every wait has a timeout"),
     Rule(480, (cluster_exists,), wait_for_master, "one prefix, one cluster"),
     Rule(482, (spoiled_again,), hold_spoiled, "a third founding would fail like the two before"),

@@ -10,6 +10,7 @@ from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.model import Disk, DiskKind, Observation, Policy, Purpose, Record, View
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.remarks import Hold, HoldKind
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import (
     BLANK,
@@ -271,3 +272,13 @@ def test_495_joins_no_founding_beside_a_cluster_that_was_seen(disk: Disk) -> Non
     o = observe(disk, store=stored(founder_of_ours(), claim=CLAIM_OF_B), seen_cluster_id=OTHER_ID)
 
     assert "was seen before" in fires(495, o).reason
+
+
+def test_465_is_held_if_the_only_data_is_damaged_and_awaits_the_operator():
+    hold = Hold("DAMAGED FILES", "accept them", HoldKind.DAMAGED)
+    sound = says(B, disk=DiskKind.DATA, cluster_id=ID)
+    damaged = replace(sound, damage="a log is too short", held=hold)
+
+    assert B in str(fires(465, observe(store=stored(damaged))).held)
+    fires(480, observe(store=stored(replace(damaged, held=None))))
+    fires(480, observe(store=stored(damaged, replace(sound, node=C))))
