@@ -294,7 +294,7 @@ class Replicas:
         """Remove the replicas that working quorum queues have on `node`, many at a time, unless that member runs.
 
         Before 4.3, `forget_cluster_node` takes one queue after the other, and tries to reach the node for each. If its
-        host is silent, every attempt takes 7 s.
+        host is silent, every attempt takes 7 s. From 4.3 on, it too removes the replicas before the member.
         """
         if node in report.running:
             return
@@ -307,6 +307,8 @@ class Replicas:
                 raise CommandFailed(f"{node} has too many replicas to remove in one attempt. The next one continues")
             expression = json_call(_DELETE_MEMBERS, as_json(node), as_json(chunk))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
+            if node in self.look().running:
+                raise CommandFailed(f"{node} has returned, so it stays a member. Its missing replicas are added again")
 
     def _listing(self, node: str) -> list[str]:
         """Return who still lists `node`: running members, including any that did not answer, and the stream

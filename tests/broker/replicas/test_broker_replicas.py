@@ -150,6 +150,31 @@ def test_forget_first_removes_the_replicas_of_a_member_only_if_it_is_down(runnin
     assert (tools.members, tools.replicas) == ({A, C}, {A, C})
 
 
+def test_forget_goes_no_further_once_the_member_has_returned() -> None:
+    class Returning(Tools):
+        def eval_json(self, expression: str, *, deadline_seconds: float) -> object:
+            self.running.add(B)
+            return super().eval_json(expression, deadline_seconds=deadline_seconds)
+
+    tools = Returning(replicas={A, B, C}, running={A, C})
+    with pytest.raises(CommandFailed, match="rabbit@b has returned"):
+        acts(tools).forget(B)
+
+    assert (tools.done, tools.members) == (["shrink"], {A, B, C})
+
+
+def test_a_drain_that_fails_reconnects_the_federation_links() -> None:
+    tools = Mock()
+    tools.read_json.return_value = {"count": 1, "cluster_name": "fog", "is_named": True, "drain_disconnects": True}
+    tools.run.side_effect = CommandFailed("the drain took too long")
+    with pytest.raises(CommandFailed, match="took too long"):
+        Replicas(tools, A, 3).drain()
+
+    drain, afterwards = tools.mock_calls[-2:]
+    assert drain.args == ("rabbitmq-upgrade", "drain")
+    assert "reconnect_all()" in afterwards.args[0]
+
+
 def test_forget_looks_for_what_is_left() -> None:
     """A forget that reports trouble with the node out goes on with what was left of it."""
     tools = Tools(replicas={A, B}, running={A, C}, leader=None, refuses=CommandFailed("could not shrink"))
