@@ -6,14 +6,13 @@ few seconds each.
 
 from collections.abc import Callable
 
-from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.node import mover
 from rmqcluster.broker.node.mover import MoveSlice
 from rmqcluster.cluster.core.versions import NEWEST, is_older, series
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.operate.broker_choice import evaluator
+from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.link import TransferFailed
 from rmqcluster.operate.transfer.mover import MovedMessages, Progress, counted
@@ -32,19 +31,16 @@ def connect(session: Session, version: str, node: str, vhost: str, source: str, 
     Raises CannotMoveInside if this RabbitMQ `version` is not supported, the cookie is missing, or the trial fails.
     """
     release_series = series(version)
-    cookie = keyring(session.settings).own or session.settings.cookie
     # The Erlang code calls RabbitMQ's internal functions, so it runs only on versions that it is known to fit.
     if release_series is None or release_series > NEWEST or is_older(version, OLDEST):
         raise CannotMoveInside(f"rmqcluster cannot do that on RabbitMQ {printable(version)}")
-    if not cookie:
-        raise CannotMoveInside("RABBITMQ_ERLANG_COOKIE is not set")
 
     def next_slice(limit: int | None) -> MoveSlice:
         expression = mover.expression(vhost, source, target, limit)
         return MoveSlice.of(evaluate(node, expression, mover.SLICE_SECONDS))
 
     try:
-        evaluate = evaluator(session, cookie)
+        evaluate = evaluator(session, members_cookie(session))
         next_slice(0)
     except (CommandFailed, ConfigurationError) as error:
         raise CannotMoveInside(str(error)) from error
