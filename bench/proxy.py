@@ -116,16 +116,26 @@ def _strike(
     with TemporaryDirectory() as place, ExitStack() as publishers:
         files = {way: Path(place, str(index)) for index, way in enumerate(WAYS)}
         with proxy.only(victim):
-            for way, file in files.items():
-                publishers.enter_context(_publishing(way[0], _servers(way, members, proxy), file, variables))
+            pids = {
+                way: publishers.enter_context(_publishing(way[0], _servers(way, members, proxy), file, variables))
+                for way, file in files.items()
+            }
             until(lambda: all(map(_times, files.values())), "all publish")
         time.sleep(WARM_UP_SECONDS)
+        _require_connected({library: pids[library, False] for library in LIBRARIES}, members[0].host)
         began = time.monotonic()
         fault(cluster, victim)
         time.sleep(AWAY_SECONDS)
         pauses = {way: _longest_pause(_times(file), began) for way, file in files.items()}
     cluster.heal()
     return pauses
+
+
+def _require_connected(pids: Mapping[str, int], address: str) -> None:
+    """Fail if a direct publisher uses another member: its pause would be only that of the election."""
+    sockets = subprocess.check_output(["ss", "-Htnp", "state", "established", "dst", address], text=True, timeout=30)
+    elsewhere = [library for library, pid in pids.items() if f"pid={pid}," not in sockets]
+    assert not elsewhere, f"not connected to the member that is struck: {', '.join(elsewhere)}"
 
 
 def _servers(way: Way, members: list[Server], proxy: RunningProxy) -> list[Server]:
@@ -136,7 +146,7 @@ def _servers(way: Way, members: list[Server], proxy: RunningProxy) -> list[Serve
 
 
 @contextmanager
-def _publishing(library: str, servers: list[Server], file: Path, variables: Mapping[str, str]) -> Iterator[None]:
+def _publishing(library: str, servers: list[Server], file: Path, variables: Mapping[str, str]) -> Iterator[int]:
     environment = {**os.environ, **variables, "URLS": " ".join(map(client.url, servers))}
     argv = [sys.executable, "-m", "bench.publishers", library]
     with (
@@ -144,7 +154,7 @@ def _publishing(library: str, servers: list[Server], file: Path, variables: Mapp
         subprocess.Popen(argv, env=environment, stdout=out, stderr=subprocess.DEVNULL) as process,
     ):
         try:
-            yield
+            yield process.pid
             assert process.poll() is None, f"the publisher of {library} has exited"
         finally:
             process.kill()
