@@ -35,6 +35,7 @@ TOP = Path(__file__).parent.parent
 SHARED_BY = 4  # a flag with the same help in so many commands is explained once
 # Methods that only the library's own connection and bus call.
 CALLBACKS = {"hello", "joined", "left", "lost", "missed", "opened", "read", "refused", "serve", "tick"}
+COMMENTED_VARIABLES = re.compile(r"((?:^# .*\n)+)((?:^#?[A-Z]\w*=.*\n)+)", re.MULTILINE)
 PROTOCOLS = {"__enter__": "with", "__aenter__": "async with", "__iter__": "for", "__aiter__": "async for"}
 
 
@@ -56,6 +57,20 @@ def settings(table: Iterable[Setting[Any]] = SETTINGS) -> str:
         assert meaning, f"the row of {one.name} has no docstring below it"
         lines.append(f"| {name} | {default} | {meaning} |")
     return "\n".join(lines)
+
+
+def stack_settings() -> str:
+    """Return a table of the variables that only `.env.example` explains, with a row for each of its comments."""
+    names = [setting.name for setting in (*SETTINGS, *COMMAND_SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS)]
+    explained = re.compile(f"({'|'.join(names)})(_FILE)?=".replace("<n>", r"\d+"))
+    rows = ["| name, with its default or an example | meaning |", "|---|---|"]
+    for comment, lines in COMMENTED_VARIABLES.findall((TOP / ".env.example").read_text()):
+        assignments = [line.removeprefix("#") for line in lines.splitlines()]
+        if cells := [f"`{assignment}`" for assignment in assignments if not explained.match(assignment)]:
+            meaning = " ".join(line.removeprefix("# ") for line in comment.splitlines())
+            linked = re.sub(r"docs/([\w-]+\.md)", r"[details](\1)", meaning)
+            rows.append(f"| {'<br>'.join(cells)} | {linked} |")
+    return "\n".join(rows)
 
 
 def routes() -> str:
@@ -259,6 +274,7 @@ BLOCKS = {
         "settings": lambda: settings([*SETTINGS, *COMMAND_SETTINGS]),
         "applications": lambda: settings(CLIENT_SETTINGS),
         "tasks": lambda: settings(TASK_SETTINGS),
+        "stack": stack_settings,
     },
     "docs/rules.md": {"member": lambda: rules(MEMBER_RULES), "monitor": lambda: rules(MONITOR_RULES)},
 }
