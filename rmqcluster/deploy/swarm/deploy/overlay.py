@@ -122,11 +122,10 @@ def _command(mode: str, ends: Sequence[OverlayEnd], services: Mapping[str, Servi
 
 def _port(service: Service) -> str:
     """Return the port that takes the service's large probes: that of Redis, or of a member's supervisor."""
+    container = service.spec.get("TaskTemplate", {}).get("ContainerSpec", {})
     if service.name == REDIS:
-        return str(REDIS_PORTS.plain)
-    variables = dict(
-        line.partition("=")[::2] for line in service.spec["TaskTemplate"]["ContainerSpec"].get("Env") or ()
-    )
+        return str(REDIS_PORTS.tls if "--tls-port" in (container.get("Args") or ()) else REDIS_PORTS.plain)
+    variables = dict(line.partition("=")[::2] for line in container.get("Env") or ())
     return str(variables.get(table.HTTP_PORT.name) or table.HTTP_PORT.default)
 
 

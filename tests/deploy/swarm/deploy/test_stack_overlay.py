@@ -61,6 +61,17 @@ def test_the_doubt_is_told_before_the_job_gets_the_time_that_is_left(
     assert events == ["a probe across the overlay network has failed; measuring from every host", 7.0]
 
 
+@pytest.mark.parametrize(("arguments", "port"), [([], 6379), (["--tls-port", "6380", "--port", "0"], 6380)])
+def test_redis_is_probed_on_a_port_that_is_open(inside, monkeypatch, arguments, port) -> None:
+    spec = {"TaskTemplate": {"ContainerSpec": {"Image": "redis", "Args": arguments}}}
+    inside.engine.start("redis", task("redis", node_id="id-manager1"), spec=spec)
+    words = []
+    monkeypatch.setattr(Inside, "member", lambda _, *argv, **__: words.extend(argv) or Completed(0))
+    overlay.examine(inside)
+
+    assert f"redis:{port}" in words
+
+
 def test_nothing_is_probed_once_the_time_is_up(inside: Inside) -> None:
     assert overlay.examine(inside, overlay.Waiting(ends_at=0.0)) is None
 
