@@ -105,6 +105,12 @@ def test_229_a_forgotten_member_waits_while_its_join_could_cost_the_majority():
 
     assert "rabbit@d is down" in str(fires(229, observe(AMNESIC, store=store, policy=Policy(size=5))).held)
 
+    reports_blocker = replace(member(C, view.members, findings=(f"{A} waits for replicas",)), view=view)
+    lists_it = member(C)
+    for peer in (reports_blocker, lists_it):
+        hindered = replace(store, announcements={**store.announcements, C: peer})
+        fires(240, observe(AMNESIC, store=hindered, policy=Policy(size=5)))
+
 
 def test_237_joins_when_it_was_forgotten_before() -> None:
     """237: a member without its data whom nobody lists any more requests its turn to join: there is nothing to lose."""

@@ -24,6 +24,7 @@ from tests.support.builders.rule_builder import (
     KNOWS_ALL,
     NOW,
     POLICY,
+    READY,
     STOPPING,
     A,
     B,
@@ -201,6 +202,15 @@ def test_a_disk_that_fails_meanwhile_does_not_keep_the_broker_up() -> None:
 def test_205_it_returns_once_it_has_been_sound_for_ever_longer(count, seconds) -> None:
     assert outcome(set_aside(count=count, sound_seconds=seconds - 1)) == (221, Leave)
     assert outcome(set_aside(count=count, sound_seconds=seconds)) == (205, ComeBack)
+
+
+def test_205_it_returns_only_once_and_only_after_its_broker_has_ended() -> None:
+    sound = set_aside(sound_seconds=3600)
+    returned = sound.but(aside=replace(sound.aside, ended_at=NOW))
+
+    assert outcome(sound) == (205, ComeBack)
+    assert decide(MEMBER_RULES, returned).rule == 340
+    assert outcome(sound.but(broker=broker(READY))) == (503, Leave, StopBroker)
 
 
 def test_a_link_that_is_not_known_to_be_sound_keeps_it_aside() -> None:

@@ -297,5 +297,8 @@ def test_708_an_unfit_holder_keeps_the_lease_only_while_it_adds_the_replicas_of_
     growing = o.but(store=joining, busy=OperationKind.JOIN)
 
     fires(708, growing)
+    fires(720, growing.but(store=replace(joining, lease=LEASE_OF_B)))
+    fit = growing.but(store=replace(joining, members=o.store.members))
+    assert decide(MONITOR_RULES, fit).rule > 740, "a fit holder goes on with its other duties"
     for changes in ({"busy": None}, {"view": replace(o.view, running=frozenset({A}))}, {"stop_asked_at": NOW}):
         fires(710, growing.but(**changes), act.ReleaseLease)
