@@ -85,10 +85,8 @@ def ours(member):
 
 @pytest.fixture(scope="module")
 def source(version):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(stock, "PLUGINS", ENABLED_PLUGINS)
-        with stock.stock_brokers(find_scripts(os.environ)) as brokers:
-            yield brokers
+    with stock.stock_brokers(find_scripts(os.environ), plugins=ENABLED_PLUGINS) as brokers:
+        yield brokers
 
 
 def twins(stack, broker, seed, topology, vhosts):
