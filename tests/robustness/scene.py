@@ -82,6 +82,7 @@ class Fault:
     needs: tuple[type[Driver], ...] = ()
     proves: tuple[str, ...] = ()  # beside those of the validator
     in_chaos: bool = False  # it leaves a majority, and is fit for an operator's own cluster
+    takes_machine: bool = False  # it would also strike the tests beside it
 
     @property
     def name(self) -> str:

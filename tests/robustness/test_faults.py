@@ -52,7 +52,7 @@ def can_all_run_shovels(driver):
 
 
 def scenario(kind, fault):
-    marks = [pytest.mark.xdist_group(kind.name)]
+    marks = [pytest.mark.alone if fault.takes_machine else pytest.mark.xdist_group(kind.name)]
     marks += [pytest.mark.proves(*fault.proves)] if fault.proves else []
     marks += [pytest.mark.release] if fault.strike in kind.in_release else []
     marks += [pytest.mark.opt_in] if kind.is_opt_in else []
