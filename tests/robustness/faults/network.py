@@ -33,10 +33,11 @@ def d1_a_host_is_cut_off(scene: Scene) -> None:
     node, seen = _apart_from_redis(scene), scene.seen
     other = scene.any_but(node)
     scene.may_restart(node)
+    uses_khepri = seen.uses_khepri(node)
     scene.driver.isolate_host(node)
     scene.await_unregistered(node, SEEN_SECONDS)
     wait_until(lambda: seen.master() in scene.others(node), scene.ttl + 5, "a live member is master")
-    _await_closed_port(scene, node)
+    _await_closed_port(scene, node, uses_khepri)
     wait_until(lambda: seen.report(node).get("verdict") in ("unavailable", "unknown"), SEEN_SECONDS, "it says so")
     wait_until(lambda: seen.report(other).get("verdict") == "degraded", SEEN_SECONDS, "the majority says so")
     assert seen.listed(other) == set(scene.nodes)
@@ -60,8 +61,9 @@ def d2_a_member_is_cut_off_from_its_peers_alone(scene: Scene) -> None:
     node, seen = scene.any_but(scene.lease_holder()), scene.seen
     majority = scene.others(node)
     scene.may_restart(node)
+    uses_khepri = seen.uses_khepri(node)
     scene.driver.cut([node], majority)
-    _await_closed_port(scene, node)
+    _await_closed_port(scene, node, uses_khepri)
     wait_until(lambda: all(seen.reasons(node, peer) for peer in majority), SEEN_SECONDS, "it names both its peers")
     wait_until(lambda: seen.report(node).get("verdict") == "degraded", SEEN_SECONDS, "it knows that the others serve")
     never(lambda: seen.lease_holder() == node, 2 * scene.ttl, "the minority took the lease")
@@ -156,8 +158,8 @@ def _apart_from_redis(scene: Scene) -> str:
     return scene.any_but(*shared) if master in shared else master
 
 
-def _await_closed_port(scene: Scene, node: str) -> None:
+def _await_closed_port(scene: Scene, node: str, uses_khepri: bool) -> None:
     """Khepri keeps a minority's ports open, so there only its own report says it."""
     seen = scene.seen
-    if not seen.uses_khepri(scene.any_but(node)):
+    if not uses_khepri:
         wait_until(lambda: not seen.takes_clients(node), SEEN_SECONDS, "the minority lets no client in")

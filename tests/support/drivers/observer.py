@@ -119,7 +119,7 @@ class Observer:
             return False
 
     def uses_khepri(self, by: str) -> bool:
-        """Raises OSError."""
+        """Raises OSError. Ask before a fault: the answer waits for a silent member until the grace period ends."""
         return any(
             flag["name"] == "khepri_db" and flag["state"] == "enabled" for flag in self._driver.api(by, "feature-flags")
         )
