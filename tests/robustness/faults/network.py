@@ -2,12 +2,15 @@
 
 import time
 
+from rmqcluster.base.config.policy import Policy
 from rmqcluster.client.server import look_up
 from tests.robustness.scene import Scene
 from tests.support.common import never, wait_until
 from tests.support.drivers.driver import REDIS
 
 SEEN_SECONDS = 26.0  # a silent cut is noticed by the brokers, and then judged by the monitor
+# Before Mnesia's minority pauses, it may try to reach each lost peer in turn, for Erlang's net_setuptime of 7 s.
+PAUSED_SECONDS = Policy().grace_seconds + 2 * 7.0 + 4.0
 GIVEN_UP_SECONDS = 6.0  # 2.6 s on a quiet machine
 FLAP_SECONDS = 0.5
 
@@ -162,4 +165,4 @@ def _await_closed_port(scene: Scene, node: str, uses_khepri: bool) -> None:
     """Khepri keeps a minority's ports open, so there only its own report says it."""
     seen = scene.seen
     if not uses_khepri:
-        wait_until(lambda: not seen.takes_clients(node), SEEN_SECONDS, "the minority lets no client in")
+        wait_until(lambda: not seen.takes_clients(node), PAUSED_SECONDS, "the minority lets no client in")
