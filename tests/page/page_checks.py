@@ -14,13 +14,23 @@ WATCHING = 3  # the member whose page is open; it is never harmed
 ASSETS = Path(__file__).parents[2] / "docs" / "assets"
 PICTURE_BYTES_MAX = FIRST_VIEW_BYTES_MAX = 60_000
 PATIENCE_MS = PATIENCE_SECONDS * 1000
+# A demo in its default directory shows its commands without this prefix. Returns a function that puts it back.
+HIDE_DIRECTORY = r"""() => {
+    const commands = [...document.querySelectorAll("code")].filter(code => code.textContent.startsWith("DEMO_DIR="));
+    const contents = commands.map(code => [...code.childNodes]);
+    commands.forEach(code => code.textContent = code.textContent.replace(/^\S+ /, ""));
+    return () => commands.forEach((code, index) => code.replaceChildren(...contents[index]));
+}"""
 
 
 def picture(page: Page, name: str) -> None:
     """Only on request: a normal run leaves the tree as it is."""
     if os.environ.get("SCREENSHOTS"):
         shot = {"format": "webp", "quality": 50}
-        taken = page.context.new_cdp_session(page).send("Page.captureScreenshot", shot)
+        session = page.context.new_cdp_session(page)
+        restore = page.evaluate_handle(HIDE_DIRECTORY)
+        taken = session.send("Page.captureScreenshot", shot)
+        restore.evaluate("restore => restore()")
         data = base64.b64decode(taken["data"])
         assert len(data) < PICTURE_BYTES_MAX
         (ASSETS / f"page-{name}.webp").write_bytes(data)
