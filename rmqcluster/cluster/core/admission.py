@@ -34,11 +34,27 @@ def admission(o: Observation, *, is_ready: bool) -> ProxyAdmission:
     all members share never closes the whole cluster. A *full* broker has reached its `connection_max`.
     """
     others_serve = any(map(_serves, evidence.others(o).values()))
-    if others_serve and o.view is not None and not o.view.sees_majority():
+    if others_serve and is_in_minority(o):
         return ProxyAdmission.DISCONNECT
     if o.drained or limping.limping(o) == o.me or (others_serve and (o.is_full or not is_ready)):
         return ProxyAdmission.NO_NEW_CLIENTS
     return ProxyAdmission.OPEN
+
+
+def is_in_minority(o: Observation) -> bool:
+    """Tell whether this member's broker is known to be apart from a majority of the members.
+
+    On Mnesia, a broker that is cut off reports no new view while it tries to reach its peers, so their views in Redis
+    count too. Those of peers that are heard directly do not, because they also miss a broker that has just booted.
+    """
+    if o.view is not None and not o.view.sees_majority():
+        return True
+    missed_by = [
+        node
+        for node, peer in evidence.others(o).items()
+        if node not in limping.heard(o) and peer.view is not None and o.me not in peer.view.running
+    ]
+    return is_majority(o, missed_by)
 
 
 def other_member(o: Observation, name: str) -> str | None:

@@ -5,7 +5,7 @@ HAProxy), and why the supervisor does what it does (`/explain`).
 """
 
 from rmqcluster.cluster.core import evidence, limping
-from rmqcluster.cluster.core.admission import ProxyAdmission, admission
+from rmqcluster.cluster.core.admission import ProxyAdmission, admission, is_in_minority
 from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.logins import NOT_CHECKED_YET, accepts_logins, keeps_clients_out
 from rmqcluster.cluster.core.model import BrokerPhase, Decision
@@ -94,7 +94,7 @@ def _not_ready(context: Context) -> str:
     """Return why clients should not connect to this member, or "" if they may.
 
     A ready member has a usable disk, a running broker and a confirmed membership. It is registered, unless Redis is
-    unreachable, and it is not held, limping, drained or stopping.
+    unreachable, and it is not held, limping, in a minority, drained or stopping.
     """
     snapshot = context.snapshot
     if snapshot is None or context.tick_age_seconds > LIVE_SECONDS:
@@ -115,6 +115,8 @@ def _not_ready(context: Context) -> str:
         return "not registered yet"
     if limping.limping(observation) == observation.me:
         return shown(str(limping.member_faults(observation)[0]))
+    if is_in_minority(observation):
+        return "its broker is not connected to a majority of the members"
     if observation.drained:
         return "in maintenance"
     return "stopping" if observation.stop_asked_at is not None else ""

@@ -5,8 +5,6 @@ import socket
 import subprocess
 import sys
 import time
-import urllib.error
-import urllib.request
 from contextlib import ExitStack, suppress
 
 from rmqcluster.client.topology import through_any
@@ -79,21 +77,10 @@ def _assert_set_apart(scene: Scene, node: str, volume: LoopVolume, state: str) -
     host = scene.seen.row(node)["host"]
     status = scene.driver.run("status").stdout
     print(status)
-    [metric] = (line for line in _get(scene, other, "metrics").splitlines() if f'state="{state}"}} 1' in line)
-    for text in (status, _get(scene, node, "readyz"), metric):
+    [metric] = (line for line in scene.seen.page(other, "metrics").splitlines() if f'state="{state}"}} 1' in line)
+    for text in (status, scene.seen.page(node, "readyz"), metric):
         assert str(volume.directory) in text
         assert host in text
-
-
-def _get(scene: Scene, node: str, path: str) -> str:
-    supervisor = scene.driver.supervisor(node)
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    try:
-        with opener.open(f"http://{supervisor.host}:{supervisor.supervisor_port}/{path}", timeout=10) as answer:
-            return answer.read().decode()
-    except urllib.error.HTTPError as refusal:
-        with refusal:
-            return refusal.read().decode()
 
 
 def b21_all_disks_stall(scene: Scene) -> None:

@@ -2,15 +2,12 @@
 
 import time
 
-from rmqcluster.base.config.policy import Policy
 from rmqcluster.client.server import look_up
 from tests.robustness.scene import Scene
-from tests.support.common import never, wait_until
-from tests.support.drivers.driver import REDIS
+from tests.support.common import PATIENCE_SECONDS, never, wait_until
+from tests.support.drivers.driver import REDIS, Links
 
 SEEN_SECONDS = 26.0  # a silent cut is noticed by the brokers, and then judged by the monitor
-# Before Mnesia's minority pauses, it may try to reach each lost peer in turn, for Erlang's net_setuptime of 7 s.
-PAUSED_SECONDS = Policy().grace_seconds + 2 * 7.0 + 4.0
 GIVEN_UP_SECONDS = 6.0  # 2.6 s on a quiet machine
 FLAP_SECONDS = 0.5
 
@@ -40,7 +37,7 @@ def d1_a_host_is_cut_off(scene: Scene) -> None:
     scene.driver.isolate_host(node)
     scene.await_unregistered(node, SEEN_SECONDS)
     wait_until(lambda: seen.master() in scene.others(node), scene.ttl + 5, "a live member is master")
-    _await_closed_port(scene, node, uses_khepri)
+    _await_clients_turned_away(scene, node, uses_khepri)
     wait_until(lambda: seen.report(node).get("verdict") in ("unavailable", "unknown"), SEEN_SECONDS, "it says so")
     wait_until(lambda: seen.report(other).get("verdict") == "degraded", SEEN_SECONDS, "the majority says so")
     assert seen.listed(other) == set(scene.nodes)
@@ -66,7 +63,7 @@ def d2_a_member_is_cut_off_from_its_peers_alone(scene: Scene) -> None:
     scene.may_restart(node)
     uses_khepri = seen.uses_khepri(node)
     scene.driver.cut([node], majority)
-    _await_closed_port(scene, node, uses_khepri)
+    _await_clients_turned_away(scene, node, uses_khepri)
     wait_until(lambda: all(seen.reasons(node, peer) for peer in majority), SEEN_SECONDS, "it names both its peers")
     wait_until(lambda: seen.report(node).get("verdict") == "degraded", SEEN_SECONDS, "it knows that the others serve")
     never(lambda: seen.lease_holder() == node, 2 * scene.ttl, "the minority took the lease")
@@ -161,8 +158,11 @@ def _apart_from_redis(scene: Scene) -> str:
     return scene.any_but(*shared) if master in shared else master
 
 
-def _await_closed_port(scene: Scene, node: str, uses_khepri: bool) -> None:
-    """Khepri keeps a minority's ports open, so there only its own report says it."""
+def _await_clients_turned_away(scene: Scene, node: str, uses_khepri: bool) -> None:
+    """Wait until a member that was just cut off is not ready, and on Mnesia until RabbitMQ has closed its ports."""
     seen = scene.seen
+    if isinstance(scene.driver, Links):
+        wait_until(lambda: seen.page(node, "readyz").startswith("not ready"), SEEN_SECONDS, "the minority is not ready")
     if not uses_khepri:
-        wait_until(lambda: not seen.takes_clients(node), PAUSED_SECONDS, "the minority lets no client in")
+        # RabbitMQ promises no time: it first tries to reach its peers, and then waits for its plugins to stop.
+        wait_until(lambda: not seen.takes_clients(node), PATIENCE_SECONDS, "the minority lets no client in")

@@ -5,12 +5,15 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.cluster.core.admission import ProxyAdmission
+from rmqcluster.cluster.core.links import LinkReport, LinkView
 from rmqcluster.cluster.core.logins import NOT_CHECKED_YET, LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import BrokerPhase, View
-from rmqcluster.supervisor.api.health import LIVE_SECONDS, for_proxy
-from tests.support.builders.scenes import ALL, ME, context, snapshot, store
+from rmqcluster.supervisor.api.health import LIVE_SECONDS, for_proxy, readyz
+from tests.support.builders.scenes import ALL, ME, NOW, context, snapshot, store
 
 ALONE = View(frozenset(ALL), frozenset({ME}))
+OTHERS = frozenset(ALL) - {ME}
+WITHOUT_ME = View(frozenset(ALL), OTHERS)
 
 
 def with_others(**changes):
@@ -66,3 +69,33 @@ CASES = {
 def test_clients_are_sent_away_only_if_others_serve_them(shown, expected):
     assert for_proxy(context(shown)) is expected
     assert for_proxy(context(shown, age_seconds=LIVE_SECONDS + 1)) is ProxyAdmission.OPEN
+
+
+def missed_by(peers, heard=()):
+    """A member whose own view is still whole."""
+    announcements = {
+        node: replace(announcement, view=WITHOUT_ME) if node in peers else announcement
+        for node, announcement in store().announcements.items()
+    }
+    shown = snapshot(store=replace(store(), announcements=announcements))
+    links = LinkView({node: LinkReport(node, "instance", "host") for node in heard}, dict.fromkeys(heard, NOW))
+    return replace(shown, observation=replace(shown.observation, links=links))
+
+
+@pytest.mark.parametrize("shown", [snapshot(view=ALONE), missed_by(OTHERS)], ids=["its own view", "its peers' views"])
+def test_a_member_that_reaches_only_redis_is_not_ready(shown):
+    answer = readyz(context(shown))
+
+    assert answer.status == 503
+    assert "not connected to a majority" in answer.body
+    assert for_proxy(context(shown)) is ProxyAdmission.DISCONNECT
+
+
+@pytest.mark.parametrize(
+    "shown",
+    [missed_by(OTHERS, heard=OTHERS), missed_by({min(OTHERS)}), missed_by(()), snapshot(store=with_others(view=None))],
+    ids=["just booted", "one peer is cut off", "only the supervisors are cut off", "the peers' brokers are slow"],
+)
+def test_a_member_stays_ready_without_evidence_that_it_is_cut_off(shown):
+    assert readyz(context(shown)).status == 200
+    assert for_proxy(context(shown)) is ProxyAdmission.OPEN

@@ -2,6 +2,8 @@
 
 import json
 import socket
+import urllib.error
+import urllib.request
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
@@ -72,6 +74,17 @@ class Observer:
 
     def report(self, by: str) -> Row:
         return self._driver.status(by) or {}
+
+    def page(self, node: str, path: str) -> str:
+        """Return what this supervisor answers to a GET, whatever the status. It needs a driver with `Links`."""
+        supervisor = self._driver.supervisor(node)
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        try:
+            with opener.open(f"http://{supervisor.host}:{supervisor.supervisor_port}/{path}", timeout=10) as answer:
+                return answer.read().decode()
+        except urllib.error.HTTPError as refusal:
+            with refusal:
+                return refusal.read().decode()
 
     def row(self, node: str, by: str | None = None) -> Row:
         """What `by`, or else the member itself, reports about `node`."""
