@@ -4,6 +4,7 @@ import shutil
 import ssl
 from contextlib import suppress
 
+import pika
 import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
@@ -29,8 +30,7 @@ def shop(tmp_path_factory):
     top = tmp_path_factory.mktemp("workstation")
     with systemd_hosts(NAMES) as testbed:
         shop = Workstation(testbed, install(top), top / "shop")
-        shop.type("init", "--hosts", ",".join(NAMES))
-        shop.set(TLS="1")
+        shop.type("init", "--production", "--hosts", ",".join(NAMES))
         yield shop
 
 
@@ -71,6 +71,24 @@ def test_the_ca_is_replaced_without_a_full_stop(shop, tmp_path):
 
     assert accepted(shop, old_ca) == ()
     assert ca.read_text().count("BEGIN CERTIFICATE") == 1
+
+
+def test_an_application_connects_as_the_manual_says_and_gets_three_copies(shop):
+    shop.type("up", "--yes")
+    password = shop.project.variables["MQ_APP1_PASS"]
+    parameters = pika.URLParameters(f"amqps://app1:{password}@{shop.hosts['mq1'].address}:5671/app1")
+    parameters.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile=shop.directory / "tls/ca.pem"), "mq1")
+
+    with pika.BlockingConnection(parameters) as connection:
+        channel = connection.channel()
+        channel.queue_declare("orders", durable=True)
+        channel.confirm_delivery()
+        channel.basic_publish("", "orders", b"first")
+        assert channel.basic_get("orders", auto_ack=True)[2] == b"first"
+
+    listing = shop.type("shell", "rabbitmq", "--", "rabbitmqctl", "list_queues", "-p", "app1", "name", "members")
+    [row] = (line for line in listing.splitlines() if line.startswith("orders"))
+    assert all(f"rabbit@{name}" in row for name in NAMES)
 
 
 def test_the_operators_certificate_and_a_public_one_are_served(shop):

@@ -213,6 +213,7 @@ def test_definitions_and_everyday_commands_need_no_restart(shop):
     assert "it's $(new)" in shop.type("queues")
     shop.type("provision", "--plan", "--file", "definitions.json")
     shop.type("doctor", "--connect")
+    shop.type("finalize", "--keep-mnesia", "--yes")
     assert "/fog" in shop.type("shell", "rabbitmq", "--", "rabbitmqctl", "list_vhosts")
     shop.type("backup", "shop.zip")
     shop.type("restore", "--plan", "shop.zip")
