@@ -22,7 +22,7 @@ from tests.sim.advice_rig import await_hold, follow, status
 from tests.sim.brokers import Cluster, Db, SimDisk
 from tests.sim.commands import SimCommands
 from tests.sim.disks_rig import snapshot
-from tests.sim.operations_rig import NOTICE_SECONDS, lose_disk, messages, run, run_until, running_cluster
+from tests.sim.operations_rig import NOTICE_SECONDS, is_back, lose_disk, messages, run, run_until, running_cluster
 from tests.sim.scenarios_rig import new_world
 
 N1, N2, N3, NEW = "rabbit@n1", "rabbit@n2", "rabbit@n3", "rabbit@n4"
@@ -394,6 +394,38 @@ def test_two_nodes_that_would_join_while_one_member_of_three_is_down(heal, retur
         assert verbs(heal(world, {f"bring {N3} back": lambda: start(world, N3)})) == ["bring"]
     else:
         assert verbs(heal(world, {"start 1 more": start_a_blank_one}, decline=("replace",))) == ["forget", "start"]
+
+
+@ends(HoldKind.JOINS_LATER)
+def test_a_waiting_node_is_no_reason_to_forget_a_member_that_was_lost_just_now(heal):
+    world = new_world(size=5, start_at=(0.0, 0.0, 0.0, 2 * NOTICE_SECONDS + 10, 2 * NOTICE_SECONDS + 10))
+    run(world, 2 * NOTICE_SECONDS)
+    kill(world, N3)
+    await_hold(world, HoldKind.JOINS_LATER)
+
+    assert not [line for line in status(world).to_do[0] if "forget" in line]
+    assert verbs(heal(world, {f"bring {N3} back": lambda: start(world, N3)})) == ["bring"]
+
+
+@pytest.mark.ci
+@both_stores
+def test_a_rejoin_as_the_fourth_waits_while_one_member_of_three_is_down(version):
+    world = running_cluster(version=version)
+    forget(world, N3)
+    add_node(world)
+    run(world, 2 * NOTICE_SECONDS)
+    kill(world, N2)
+    world.policy = replace(world.policy, size=4)  # for the members that start from now on
+    start(world, N3)
+    await_hold(world, HoldKind.FORGOTTEN)
+    run(world, NOTICE_SECONDS)
+
+    assert world.operator.ask(OperationKind.REJOIN, N3)
+    await_hold(world, HoldKind.JOINS_LATER)
+
+    assert world.state.operation is None
+    start(world, N2)
+    run_until(world, lambda: is_back(world, N3))
 
 
 @ends(HoldKind.RENAMED)

@@ -120,12 +120,12 @@ def join_would_cost_majority(o: Observation) -> bool:
     """Tell whether a member is down, and those that run would be no majority once they list this node too.
 
     They list a joiner before it has their data. If its join broke off there, nobody could complete or undo it.
-    A replacement or a rejoin that is under way is exempt, since it only takes its own place again.
+    A replacement that is under way is exempt, since it only takes its own place again.
     """
     target = evidence.join_target(o)
     if target is None or target.view is None or evidence.committed_id(o) is None or no_place_left(o):
         return False
-    if o.me in target.view.members or evidence.operation_on_me(o, OperationKind.REPLACE, OperationKind.REJOIN):
+    if o.me in target.view.members or evidence.operation_on_me(o, OperationKind.REPLACE):
         return False
     running_count = len(target.view.running)
     listed_count = len(target.view.members)
@@ -289,14 +289,11 @@ def put_off_join(o: Observation) -> Outcome:
     assert target.view is not None, "guarded by join_would_cost_majority"
     missing = min(target.view.members - target.view.running)
     problem = f"{missing} is down, and a join of {o.me} could cost the others their majority"
-    if operation := evidence.operation_on_me(o, OperationKind.JOIN):
+    if operation := evidence.operation_on_me(o, OperationKind.JOIN, OperationKind.REJOIN):
         return Outcome((EndOperation(operation, "refused", problem),), problem, "waiting")
     return holding(
         f"JOINS LATER: {problem}.",
-        steps(
-            f"bring {missing} back; this node then joins by itself",
-            Advice("if it is gone for good: ", Command(f"forget {missing}")),
-        ),
+        steps(f"bring {missing} back; this node then joins by itself"),
         HoldKind.JOINS_LATER,
     )
 

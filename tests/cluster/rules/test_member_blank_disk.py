@@ -105,8 +105,9 @@ def beside(running_count, listed_count, kind=None):
 
 @pytest.mark.parametrize(("running_count", "listed_count"), [(2, 3), (3, 5)])
 def test_444_no_join_begins_that_could_leave_the_members_without_a_majority(running_count, listed_count):
-    assert "rmqcluster forget" in str(fires(444, beside(running_count, listed_count)).held)
+    assert "back; this node then joins by itself" in str(fires(444, beside(running_count, listed_count)).held)
     fires(444, beside(running_count, listed_count, OperationKind.JOIN), act.EndOperation)
+    fires(444, beside(running_count, listed_count, OperationKind.REJOIN), act.EndOperation)
     fires(450, beside(running_count, listed_count, OperationKind.REPLACE), act.StartBroker)
 
 
