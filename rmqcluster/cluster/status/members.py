@@ -17,7 +17,11 @@ def known_views(sources: Sources) -> dict[str, View]:
     """Return the newest view of each broker, by node name. A direct answer outranks the announcement in Redis."""
     announced = sources.store.announcements if sources.store else {}
     views = {node: announced.view for node, announced in announced.items() if announced.view is not None}
-    views |= {node: announced.view for node, announced in sources.reports.items() if announced.view is not None}
+    for node, report in sources.reports.items():
+        if report.view is not None:
+            views[node] = report.view
+        elif report.broker in (BrokerPhase.DOWN, BrokerPhase.STARTING):
+            views.pop(node, None)  # Redis may still have the view of a broker that was killed
     return views | dict(sources.views)
 
 

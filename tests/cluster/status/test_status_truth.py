@@ -242,3 +242,13 @@ def test_a_pause_promises_no_act_of_the_monitor() -> None:
     found = STATES["a pause withdraws what the monitor would do"][0]
 
     assert not any("monitor" in one or "grow" in one for one in found.next)
+
+
+@pytest.mark.parametrize("phase", [BrokerPhase.DOWN, BrokerPhase.STARTING])
+def test_a_restarted_supervisor_outranks_what_its_predecessor_left_in_redis(phase):
+    restarted = said(A, instance="new", broker=phase, view=None, mutual=None)
+
+    shown = status(store(), reports={A: restarted})
+
+    assert (shown.members[0].running, shown.members[0].mutual) == (False, False)
+    assert shown.verdict is Verdict.DEGRADED
