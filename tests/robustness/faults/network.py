@@ -10,6 +10,7 @@ from tests.support.drivers.driver import REDIS, Links
 SEEN_SECONDS = 26.0  # a silent cut is noticed by the brokers, and then judged by the monitor
 GIVEN_UP_SECONDS = 6.0  # 2.6 s on a quiet machine
 FLAP_SECONDS = 0.5
+CALM_SECONDS = 7.0  # after a burst of flaps, until TCP has certainly tried again
 
 
 def d1_a_host_loses_its_power(scene: Scene) -> None:
@@ -138,18 +139,33 @@ def d6_one_member_does_not_reach_redis(scene: Scene) -> None:
 
 
 def d7_a_link_flaps(scene: Scene) -> None:
-    """Each outage is shorter than any timeout, so no label moves."""
+    """Each burst of outages is shorter than half the grace period, so no label moves."""
     node, seen = scene.any_but(), scene.seen
     master, epoch = scene.master(), seen.epoch()
-    for _ in range(30):
-        scene.driver.isolate_host(node)
-        time.sleep(FLAP_SECONDS)  # the fault itself
-        scene.driver.reconnect()
-        never(lambda: seen.registered() != set(scene.nodes), FLAP_SECONDS, "the members changed")
+    for up_seconds in 6 * [FLAP_SECONDS, FLAP_SECONDS, FLAP_SECONDS, FLAP_SECONDS, CALM_SECONDS]:
+        _cut_briefly(scene, node)
+        never(lambda: seen.registered() != set(scene.nodes), up_seconds, "the members changed")
     scene.await_members(*scene.nodes)
     assert seen.master() == master
     assert seen.epoch() <= epoch + 1
     assert len(seen.rebalances(scene.began)) <= 1
+
+
+def d7_a_link_flaps_without_a_break(scene: Scene) -> None:
+    """All of TCP's retries may fall into outages, so the brokers may drop the link. They heal, and lose nothing."""
+    node = scene.any_but()
+    scene.may_restart(*scene.nodes)  # Mnesia pauses both ends of a dropped link
+    for _ in range(40):
+        _cut_briefly(scene, node)
+        time.sleep(FLAP_SECONDS)  # the fault itself
+    scene.await_members(*scene.nodes)
+    assert not any(map(scene.seen.has_forgotten_one, scene.nodes))
+
+
+def _cut_briefly(scene: Scene, node: str) -> None:
+    scene.driver.isolate_host(node)
+    time.sleep(FLAP_SECONDS)  # the fault itself
+    scene.driver.reconnect()
 
 
 def _apart_from_redis(scene: Scene) -> str:
