@@ -83,12 +83,13 @@ class Outcome:
     steadiness: float  # the share of the readings from then on that name the fault
     shares: dict[str, float]  # of the usual rate, by client
     lost: int
+    withheld: int  # delivered only after the consumers had connected again
     disconnections: int
     set_aside: dict[str, float]  # the second at which each node was first reported so
     healthy_after: float | None
 
     def meets(self, case: Case) -> bool:
-        if self.lost or self.healthy_after is None:
+        if self.lost or self.withheld or self.healthy_after is None:
             return False
         if not case.may_set_aside:
             return not self.set_aside and (case.scope is Scope.ALL_LINKS or not self.disconnections)
@@ -98,6 +99,8 @@ class Outcome:
 
     def cell(self, *, is_ours: bool) -> str:
         parts = [f"{min(self.shares.values()):.2f} of the usual rate", f"{self.lost} lost"]
+        if self.withheld:
+            parts.append(f"{self.withheld} withheld")
         parts.append(f"{self.disconnections} disconnected")
         if is_ours:
             if self.named_after is None:
@@ -161,16 +164,24 @@ class Run:
         naming = [reading for reading in timeline.readings if self._names(case, side.cluster, reading)]
         since_named = timeline.readings[timeline.readings.index(naming[0]) :] if naming else []
         healthy_after = timeline.watch_recovery(self.recovery_seconds)
-        lost = clients.lost(min(DELIVERY_SECONDS, self.recovery_seconds))
+        delivery_seconds = min(DELIVERY_SECONDS, self.recovery_seconds)
+        undelivered = clients.lost(delivery_seconds)
+        disconnections = clients.disconnections()
         for client in clients:
             for error in client.disconnections:
                 self.trace(f"  {client.name}: {error}")
+        lost = 0
+        if undelivered:  # a consumer may be stuck while its queue still has the messages
+            for consumer in clients.consumers:
+                consumer.disconnect()
+            lost = clients.lost(delivery_seconds)
         return Outcome(
             named_after=naming[0].second if naming else None,
             steadiness=len(naming) / max(1, len(since_named)),
             shares=timeline.shares(max(0.0, self.fault_seconds - JUDGED_SECONDS), self.fault_seconds),
             lost=lost,
-            disconnections=clients.disconnections(),
+            withheld=max(0, undelivered - lost),
+            disconnections=disconnections,
             set_aside={reading.set_aside: reading.second for reading in timeline.readings[::-1] if reading.set_aside},
             healthy_after=healthy_after,
         )

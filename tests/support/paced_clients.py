@@ -56,10 +56,13 @@ class Client(threading.Thread):
     def stop(self) -> None:
         """End the thread, even while it waits for a confirm, which pika does without a deadline."""
         self.is_stopping.set()
+        self.disconnect()
+        self.join(STOP_SECONDS)
+
+    def disconnect(self) -> None:
         if (connected := self._socket) is not None:
             with suppress(OSError):
                 connected.shutdown(socket.SHUT_RDWR)
-        self.join(STOP_SECONDS)
 
     def record(self, message_id: str) -> None:
         self.passed.append((time.monotonic(), message_id))
