@@ -15,6 +15,7 @@ from tests.support.common import PATIENCE_SECONDS, never, wait_until
 from tests.support.limping_faults import Roles
 
 ASIDE_SECONDS = 2 * PATIENCE_SECONDS
+REMINDED_SECONDS = 60.0
 UNTOUCHED_SECONDS = 20.0  # longer than a named fault has to last
 
 
@@ -55,6 +56,42 @@ def close_broken(connection):
 
 def await_healthy(cluster):
     wait_until(lambda: field(cluster, 1, "verdict") == "healthy", ASIDE_SECONDS, "the cluster is HEALTHY")
+
+
+def evaluate(cluster, number, expression):
+    return cluster.ctl(number, "--longnames", "eval", expression)
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("attempt", range(3))  # RabbitMQ alone gets stuck in most attempts, but not in all
+def test_a_late_reply_of_a_former_leader_leaves_no_client_stuck(side, attempt) -> None:
+    """Member 1 replies to clients of member 3 after member 2 has taken over, and then loses what they send it."""
+    cluster = side.cluster
+    with side.quorum_queues(1, f"late{attempt}") as [queue], side.connect(3) as connection:
+        former, heir = (f"{{'app1_{queue}', '{cluster.name(number)}'}}" for number in (1, 2))
+        publisher = connection.channel()
+        consumer = connection.channel()
+        consumer.basic_qos(prefetch_count=1)
+        deliveries = consumer.consume(queue, inactivity_timeout=REMINDED_SECONDS)
+
+        def acknowledge_and_publish(body):
+            consumer.basic_ack(multiple=True)
+            publisher.basic_publish("", queue, body)
+
+        publisher.basic_publish("", queue, b"first")
+        assert next(deliveries)[2] == b"first"
+        with faults.hold_back_data(cluster, Roles(1, 3, 2)):
+            acknowledge_and_publish(b"second")
+            evaluate(cluster, 1, f"ra:transfer_leadership({former}, {heir}).")
+            assert next(deliveries)[2] == b"second"
+        evaluate(cluster, 3, f"ok = ra:stop_server(quorum_queues, {former}).")  # its reply follows the late ones
+        acknowledge_and_publish(b"third")
+        evaluate(cluster, 1, f"ra:restart_server(quorum_queues, {former}).")
+
+        assert next(deliveries)[2] == b"third"
+        acknowledge_and_publish(b"last")
+        assert next(deliveries)[2] == b"last"
 
 
 @pytest.mark.ci

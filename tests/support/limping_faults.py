@@ -15,6 +15,7 @@ from tests.support.clusters.network import OUTSIDE, PREFIX
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 LARGE_PACKETS = ("-m", "length", "--length", "1401:65535")
+DATA_PACKETS = ("-m", "length", "--length", "81:65535")  # larger than any bare acknowledgement of TCP
 STALL_SECONDS = 10.0
 AWAKE_SECONDS = 3.0
 DELAY_SECONDS = 0.05
@@ -39,6 +40,12 @@ def cut_link(cluster: NetCluster, roles: Roles, *, only_brokers: bool = False) -
 def cut_one_way(cluster: NetCluster, roles: Roles) -> AbstractContextManager[None]:
     """Drop what the struck member sends to its peer."""
     return cluster.network.dropping([(machine(roles.struck), machine(roles.peer))])
+
+
+def hold_back_data(cluster: NetCluster, roles: Roles) -> AbstractContextManager[None]:
+    """Keep what the struck broker sends to its peer from arriving until afterwards. The other direction works."""
+    path = (machine(roles.struck), machine(roles.peer))
+    return cluster.network.dropping([path], (*_brokers_ports(cluster), *DATA_PACKETS))
 
 
 @contextmanager

@@ -139,10 +139,11 @@ def d6_one_member_does_not_reach_redis(scene: Scene) -> None:
 
 
 def d7_a_link_flaps(scene: Scene) -> None:
-    """Each burst of outages is shorter than half the grace period, so no label moves."""
+    """No label moves. On Mnesia, that holds only for bursts that are shorter than half the grace period."""
     node, seen = scene.any_but(), scene.seen
     master, epoch = scene.master(), seen.epoch()
-    for up_seconds in 6 * [FLAP_SECONDS, FLAP_SECONDS, FLAP_SECONDS, FLAP_SECONDS, CALM_SECONDS]:
+    break_seconds = FLAP_SECONDS if seen.uses_khepri(node) else CALM_SECONDS
+    for up_seconds in 6 * [FLAP_SECONDS, FLAP_SECONDS, FLAP_SECONDS, FLAP_SECONDS, break_seconds]:
         _cut_briefly(scene, node)
         never(lambda: seen.registered() != set(scene.nodes), up_seconds, "the members changed")
     scene.await_members(*scene.nodes)

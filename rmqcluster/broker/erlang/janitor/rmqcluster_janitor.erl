@@ -6,6 +6,8 @@
 %% - `peer` removes that member's temporary queues when it is lost.
 %% - `link` drops the link to it when its broker is frozen.
 %% - `backlog` lets it keep its queue leaders while its link is only slow.
+%% For each member, this one included:
+%% - `leaders` reminds this broker's channels of the quorum queues that it leads.
 %% For this broker:
 %% - `orphans` ends its own temporary queues once other members have removed them.
 %% - `namesakes` protects the durable queues that have taken the name of a removed queue.
@@ -131,8 +133,8 @@ loop(Jobs) ->
             attempt(fun rmqcluster_janitor_clients:free_after_drain/0, ok),
             attempt(fun rmqcluster_janitor_clients:report/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
-            PeerJobs = [{Job, Node} || Job <- [peer, link, backlog], Node <- Peers],
-            Missing = [raft, orphans, namesakes, sockets | PeerJobs] -- maps:values(Jobs),
+            PeerJobs = [{Job, Node} || Job <- [peer, link, backlog, leaders], Node <- Peers],
+            Missing = [raft, orphans, namesakes, sockets, {leaders, node()} | PeerJobs] -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));
@@ -148,5 +150,6 @@ run(orphans) -> rmqcluster_janitor_orphans:watch();
 run(sockets) -> rmqcluster_janitor_sockets:watch();
 run(namesakes) -> register(rmqcluster_janitor_namesakes, self()), rmqcluster_janitor_namesakes:watch(#{});
 run({backlog, Node}) -> rmqcluster_janitor_backlog:watch(Node);
+run({leaders, Node}) -> rmqcluster_janitor_leaders:watch(Node);
 run({link, Node}) -> rmqcluster_janitor_link:watch(Node);
 run({peer, Node}) -> rmqcluster_janitor_peer:watch(Node).
