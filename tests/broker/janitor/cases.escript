@@ -14,7 +14,8 @@ main([Sources, Plugins]) ->
         fun reads_for_a_consumer/0, fun reads_for_a_publisher/0, fun misses_kept/0,
         fun unexpected_traces/0, fun drain_revived_at_once/0, fun drain_after_the_miss/0,
         fun questions_for_cancelled_consumers/0, fun scans_in_100_rounds/0, fun queue_that_is_listed_late/0,
-        fun queue_while_removal_is_off/0,
+        fun queue_while_removal_is_off/0, fun reminders_of_a_leader/0, fun reminders_of_a_former_leader/0,
+        fun reminders_of_a_slow_leader/0,
         fun writes_for_queues_that_others_removed/0, fun questions_in_three_searches/0, fun search_after_a_loss/0]].
 
 %% The cases.
@@ -46,6 +47,10 @@ questions_for_cancelled_consumers() ->
     [ets:insert(rmqcluster_cancelled, {{Channel, name(1)}, 0}) || Channel <- Clients],
     settled(fun() -> rmqcluster_janitor_clients:free(#{name(1) => true}, 0) end),
     {count(consumers_asked), [Client || Client <- Clients, state_of(Client) =:= disconnected] =:= [Lost]}.
+
+reminders_of_a_leader() -> reminded_rounds(fun(_) -> node() end).
+reminders_of_a_former_leader() -> reminded_rounds(fun(_) -> other@nowhere end).
+reminders_of_a_slow_leader() -> reminded_rounds(fun(Round) when Round < 5 -> timeout; (_) -> node() end).
 
 scans_in_100_rounds() ->
     ets:insert(rabbit_khepri_queue, [queue(1, lost_pid(1)), queue(2, self())]),
@@ -106,6 +111,20 @@ reads_of_connections(Disconnect) ->
     {messages, Messages} = process_info(self(), messages),
     [Function || {trace_ts, _, call, {ets, Function, _}, _} <- Messages].
 
+%% Returns the rounds in which a channel is reminded. NamedLeader says whom the queue names as its leader in a round.
+reminded_rounds(NamedLeader) ->
+    Queue = amqqueue:new(name(1), {group, node()}, true, false, none, [], <<"/">>, #{}, rabbit_quorum_queue),
+    ets:insert(rabbit_khepri_queue, [Queue, queue(2, self())]),
+    {Rounds, _} = lists:mapfoldl(fun(Round, Before) ->
+        set(query_result, case NamedLeader(Round) of
+            timeout -> {timeout, {group, node()}};
+            Node -> {ok, {{1, 1}, [self()]}, {group, Node}}
+        end),
+        Schedule = rmqcluster_janitor_leaders:run_round(node(), Before),
+        receive {'$gen_cast', {queue_event, _, _}} -> {[Round], Schedule} after 0 -> {[], Schedule} end
+    end, #{}, lists:seq(1, 40)),
+    lists:append(Rounds).
+
 publisher_after_miss(IsDrainedAtMiss, IsDrainedLater) ->
     Client = client(),
     set(is_drained, IsDrainedAtMiss),
@@ -135,6 +154,7 @@ stand_in_for_a_broker() ->
     Delete = fun(Name, _, _) -> add(writes), ets:delete(rabbit_khepri_queue, Name), ok end,
     stand_in(rabbit_db_queue, #{get => Lookup, delete_if => Delete}),
     stand_in(rabbit_amqqueue, #{consumers => fun(_) -> add(consumers_asked), value(consumers) end}),
+    stand_in(ra, #{local_query => fun(_, _, _) -> value(query_result) end}),
     stand_in(rabbit_boot_state, #{get => fun() -> ready end}),
     stand_in(rabbit_khepri, #{get => fun(_) -> {ok, rmqcluster_janitor:boot_of(lost_pid(1))} end}),
     stand_in(rabbit_maintenance, #{is_being_drained_local_read => fun(_) -> value(is_drained) end}),

@@ -70,3 +70,12 @@ def test_repeated_searches_for_orphans_ask_once_for_each_of_100_queues(results):
 
 def test_only_the_return_of_a_member_speeds_up_the_search_for_orphans(results):
     assert results["search_after_a_loss"] == "[settled,unsettled]"
+
+
+def test_channels_are_reminded_of_a_leader_ever_more_rarely(results):
+    assert results["reminders_of_a_leader"] == "[1,2,4,8,16,32]"
+
+
+def test_a_reminder_waits_until_the_leader_confirms_its_role(results):
+    assert results["reminders_of_a_former_leader"] == "[]"
+    assert results["reminders_of_a_slow_leader"] == "[5,10,20,40]"
