@@ -122,7 +122,9 @@ def is_sound(o: Observation) -> bool:
 
 
 def is_any_suspected(o: Observation) -> bool:
-    """Tell whether there is a fault, or a link between members that are up may be about to have one."""
+    """Tell whether there is a fault, or a member that is up, or a link between such, may be about to have one."""
+    if any(heard(o)[node].stalled_percent >= STEADY_PERCENT for node in up(o)):
+        return True
     return bool(member_faults(o)) or not all(link.is_sound for link in _links_among(o, up(o)))
 
 

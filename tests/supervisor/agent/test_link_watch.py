@@ -1,4 +1,4 @@
-"""Which port gets the large probe. The simulation tests the rest of the watch."""
+"""What is probed and read, and when. The simulation tests the rest of the watch."""
 
 from unittest.mock import Mock
 
@@ -48,3 +48,15 @@ def test_a_round_trip_that_cannot_be_repeated_stops_counting() -> None:
     clock.monotonic.return_value = NOW + 31
     watch.step()
     assert watch.view().reports[o.me].reaches == ()
+
+
+@pytest.mark.parametrize(("stalled_percent", "readings"), [(19, 0), (20, 1)])
+def test_the_queues_are_read_before_stalls_become_a_fault(stalled_percent, readings) -> None:
+    """A starved broker takes many seconds to answer, and is not set aside until it has."""
+    network = Mock(fetch=lambda *_: None, probe=Mock(return_value=None))
+    watch = LinkWatch(network, Mock(monotonic=lambda: NOW), lambda call: call(), Mock(percent=0), None)
+
+    watch.follow(with_links(reports(b={"stalled_percent": stalled_percent})))
+    watch.step()
+
+    assert network.needs.call_count == readings
