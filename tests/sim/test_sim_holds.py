@@ -409,7 +409,8 @@ def test_a_waiting_node_is_no_reason_to_forget_a_member_that_was_lost_just_now(h
 
 @pytest.mark.ci
 @both_stores
-def test_a_rejoin_as_the_fourth_waits_while_one_member_of_three_is_down(version):
+@pytest.mark.parametrize("is_half_forgotten", [False, True])
+def test_a_rejoin_as_the_fourth_waits_while_one_member_of_three_is_down(version, is_half_forgotten):
     world = running_cluster(version=version)
     forget(world, N3)
     add_node(world)
@@ -424,6 +425,8 @@ def test_a_rejoin_as_the_fourth_waits_while_one_member_of_three_is_down(version)
     await_hold(world, HoldKind.JOINS_LATER)
 
     assert world.state.operation is None
+    if is_half_forgotten:
+        world.clusters[0].queues["q0"].voters.add(N3)
     start(world, N2)
     run_until(world, lambda: is_back(world, N3))
 
