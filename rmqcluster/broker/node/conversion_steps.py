@@ -179,6 +179,8 @@ class ConversionSteps:
         After a CommandFailed, the next call goes to the next member. The step is not repeated here.
         """
         nodes = self._nodes
+        if not nodes:
+            raise CommandFailed("Redis lists no member that could run the conversion. Try again once one is ready")
         expression = broker_code.call("rmqcluster_conversion", step, self._run_id, argument)
         try:
             reply = self._evaluate(
