@@ -54,6 +54,7 @@ FAULTS = (
     Fault(disks.b21_all_lose_unsynced_writes_again_and_again, (Processes, Links), proves=("R6", "S8")),
     Fault(disks.b21_the_processors_are_starved, (Processes, Links), takes_machine=True),
     Fault(network.d7_a_link_flaps_without_a_break, (Links,)),
+    Fault(network.d7_a_link_flaps_for_five_minutes, (Links,)),
     Fault(network.d7_a_link_flaps, (Links,)),
     Fault(monitor.e9_a_member_comes_and_goes, proves=("L2",)),
     Fault(network.d1_clients_are_led_past_a_host_that_is_cut_off, (Links,)),

@@ -10,6 +10,7 @@ from tests.support.drivers.driver import REDIS, Links
 SEEN_SECONDS = 26.0  # a silent cut is noticed by the brokers, and then judged by the monitor
 GIVEN_UP_SECONDS = 6.0  # 2.6 s on a quiet machine
 FLAP_SECONDS = 0.5
+SLOW_FLAP_SECONDS = 5.0
 CALM_SECONDS = 7.0  # after a burst of flaps, until TCP has certainly tried again
 
 
@@ -163,9 +164,20 @@ def d7_a_link_flaps_without_a_break(scene: Scene) -> None:
     assert not any(map(scene.seen.has_forgotten_one, scene.nodes))
 
 
-def _cut_briefly(scene: Scene, node: str) -> None:
+def d7_a_link_flaps_for_five_minutes(scene: Scene) -> None:
+    """Each break is long enough for TCP's next retry, so no broker restarts or is forgotten."""
+    node = scene.any_but()
+    for _ in range(30):
+        _cut_briefly(scene, node, SLOW_FLAP_SECONDS)
+        never(lambda: not all(map(scene.seen.takes_clients, scene.nodes)), SLOW_FLAP_SECONDS, "a broker paused")
+    scene.await_members(*scene.nodes)
+    assert not any(map(scene.seen.has_forgotten_one, scene.nodes))
+    assert len(scene.seen.rebalances(scene.began)) <= 1
+
+
+def _cut_briefly(scene: Scene, node: str, seconds: float = FLAP_SECONDS) -> None:
     scene.driver.isolate_host(node)
-    time.sleep(FLAP_SECONDS)  # the fault itself
+    time.sleep(seconds)  # the fault itself
     scene.driver.reconnect()
 
 
