@@ -36,13 +36,15 @@ led_by(Node) ->
     Pattern = amqqueue:set_pid(amqqueue:pattern_match_on_name('$1'), {'$2', Node}),
     [{Name, {Group, Node}} || [Name, Group] <- ets:match(rabbit_khepri_queue, Pattern)].
 
-%% Reminds the queue's channels on this broker, provided that the leader confirms its role, and tells whether it did.
-%% The channels of other brokers are left out, because a reminder that crosses a link could itself be late.
+%% Reminds the queue's channels on this broker, provided that the leader confirms its role. Returns false if the next
+%% round should try again. Other brokers' channels are left out, because a reminder across a link could itself be late.
 remind({Name, {_, Node} = Leader}) ->
     case is_linked(Node) andalso (catch ra:local_query(Leader, fun rabbit_fifo:query_processes/1, answer_ms())) of
         {ok, {_, Channels}, Leader} ->
             Redirection = {queue_event, Name, {Leader, {rejected, {not_leader, Leader, undefined}}}},
             [gen_server:cast(Channel, Redirection) || Channel <- Channels, node(Channel) =:= node()],
+            true;
+        {error, _} ->  % such as a replica that is down, which tells the channels itself if it leads again
             true;
         _ ->
             false
