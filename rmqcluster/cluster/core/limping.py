@@ -122,7 +122,11 @@ def is_sound(o: Observation) -> bool:
 
 
 def is_any_suspected(o: Observation) -> bool:
-    """Tell whether there is a fault, or a member that is up, or a link between such, may be about to have one."""
+    """Tell whether there is a fault, or a running member or its links may be about to have one."""
+    # A starved supervisor answers too late for anyone to learn that it stalls. Only its broker is still seen.
+    unheard = o.links.reports.keys() - heard(o).keys()
+    if o.view is not None and unheard & o.view.running:
+        return True
     if any(heard(o)[node].stalled_percent >= STEADY_PERCENT for node in up(o)):
         return True
     return bool(member_faults(o)) or not all(link.is_sound for link in _links_among(o, up(o)))

@@ -1,5 +1,6 @@
 """What is probed and read, and when. The simulation tests the rest of the watch."""
 
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -57,6 +58,19 @@ def test_the_queues_are_read_before_stalls_become_a_fault(stalled_percent, readi
     watch = LinkWatch(network, Mock(monotonic=lambda: NOW), lambda call: call(), Mock(percent=0), None)
 
     watch.follow(with_links(reports(b={"stalled_percent": stalled_percent})))
+    watch.step()
+
+    assert network.needs.call_count == readings
+
+
+@pytest.mark.parametrize(("view", "readings"), [(TOGETHER, 1), (SEES_NOBODY, 0)], ids=["starved", "dead"])
+def test_the_queues_are_read_for_a_member_that_is_too_starved_to_be_heard(view, readings) -> None:
+    """It still fetches our report, and waits for that reading before it steps aside."""
+    network = Mock(fetch=lambda *_: None, probe=Mock(return_value=None))
+    watch = LinkWatch(network, Mock(monotonic=lambda: NOW), lambda call: call(), Mock(percent=0), None)
+    links = reports()
+
+    watch.follow(with_links(replace(links, made_after={**links.made_after, B: NOW - 10}), view=view))
     watch.step()
 
     assert network.needs.call_count == readings
