@@ -123,7 +123,9 @@ class Executor:
         """
         exit_request = None
         for act in decision.actions:
-            if is_destructive(act, o) and self._clock.monotonic() - o.now > HESITATION_SECONDS:
+            if is_destructive(act, o) and (age_seconds := self._clock.monotonic() - o.now) > HESITATION_SECONDS:
+                text = f"the decision is {age_seconds:.1f} s old, so the supervisor looks again before it acts"
+                self._journal.say(text, kind="warning", rule=decision.rule)
                 return None
             self._executors[type(act)](act, o, decision)
             exit_request = act if isinstance(act, actions.ExitProcess) else exit_request

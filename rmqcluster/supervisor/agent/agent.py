@@ -36,13 +36,15 @@ from rmqcluster.cluster.rules.engine import Rule, decide
 from rmqcluster.cluster.rules.failing_disk import disk_unusable
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.errors import RmqclusterError
-from rmqcluster.supervisor.agent.act import Executor, Parts
+from rmqcluster.supervisor.agent.act import HESITATION_SECONDS, Executor, Parts
 from rmqcluster.supervisor.agent.conversion_watch import ConversionWatch
 from rmqcluster.supervisor.agent.disk_news import DiskNews
 from rmqcluster.supervisor.agent.file_watch import FileWatch
 from rmqcluster.supervisor.agent.link_news import LinkNews
 from rmqcluster.supervisor.agent.link_watch import LinkWatch
 from rmqcluster.supervisor.agent.memory import Memory, observe
+
+SLOW_DISK_SECONDS = HESITATION_SECONDS / 4  # the rest of that time is kept for deciding and announcing
 
 
 class Agent:
@@ -149,7 +151,7 @@ class Agent:
         cluster. The others can only take a free lease, or do small chores such as ending an abandoned operation.
         """
         self._pending_version = self.follow_installation()
-        observation = self._remember_peers(self._observe())
+        observation = self._refreshed(self._remember_peers(self._observe()))
         if self.link_watch is not None:
             self.link_watch.follow(observation, accepts_logins=admits_all_clients(self.login_checks()))
         self._log_new_warnings(observation)
@@ -182,18 +184,39 @@ class Agent:
         if parts.prober.active != (broker.phase is BrokerPhase.READY):
             parts.prober.active = broker.phase is BrokerPhase.READY
             parts.prober.wake()
+        now = parts.clock.monotonic()
+        disk = self._examine_disk(broker)
+        return self._with_readings(now, disk, broker, parts.long_acts.busy)
+
+    def _refreshed(self, observation: Observation) -> Observation:
+        """Observe Redis and the brokers again if the calls to the disk have taken long, and this broker is ready.
+
+        On a starved host or a slow disk, every observation would otherwise be too old for a destructive action.
+        Without a ready broker the old time stands, because such an action may then rest on what the disk holds.
+        """
+        now = self._parts.clock.monotonic()
+        broker = self._parts.broker.state()
+        if now - observation.now < SLOW_DISK_SECONDS or broker.phase is not BrokerPhase.READY:
+            return observation
+        disk_as_read = replace(observation.disk, went_back=False, damage=None)
+        # A long action that has ended meanwhile may have changed the disk, so it counts as running for this tick.
+        return self._with_readings(now, disk_as_read, broker, observation.busy)
+
+    def _with_readings(self, now: float, disk: Disk, broker: BrokerState, busy: str | None) -> Observation:
+        """Return an observation with the newest results of the worker threads. This never waits for them."""
+        parts = self._parts
         if self.link_watch is not None:
             self.memory.links = self.link_watch.view()
         return observe(
             self._identity,
             self._policy,
             self.memory,
-            parts.clock.monotonic(),
-            self._examine_disk(broker),
+            now,
+            disk,
             broker,
             parts.worker.reading(),
             parts.prober.answers(broker.since),
-            parts.long_acts.busy,
+            busy,
         )
 
     def _examine_disk(self, broker: BrokerState) -> Disk:

@@ -110,6 +110,17 @@ def test_nothing_is_destroyed_on_a_look_before_a_pause(now: float, done: list[st
     assert rig.done == done
 
 
+def test_a_dropped_decision_is_logged():
+    rig = Rig(102.5)
+    lines = []
+    rig.say = lambda text, kind, rule: lines.append((text, kind, rule))
+    rig.decide(act.KillBroker("because"))
+
+    [(text, kind, rule)] = lines
+    assert "2.5 s old" in text
+    assert (kind, rule) == ("warning", 1)
+
+
 @pytest.mark.parametrize("recorded", [None, replace(REJOIN, id="op-2"), REJOIN], ids=["gone", "another", "still there"])
 def test_data_is_put_aside_when_its_record_was_read_again(recorded: Operation | None) -> None:
     """S14: the first decision reads the record, the next one acts on it."""
