@@ -1,6 +1,7 @@
 """A member with a bad link is set aside, on three hosts behind the proxy."""
 
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import islice
 
 import pika
 import pytest
@@ -15,7 +16,9 @@ from tests.support.common import PATIENCE_SECONDS, never, wait_until
 from tests.support.limping_faults import Roles
 
 ASIDE_SECONDS = 2 * PATIENCE_SECONDS
-REMINDED_SECONDS = 60.0
+REMINDED_SECONDS = 60
+STUCK_SECONDS = 8
+LATE_REPLY_ATTEMPTS = 15  # not every late reply leaves a client stuck
 UNTOUCHED_SECONDS = 20.0  # longer than a named fault has to last
 
 
@@ -62,36 +65,65 @@ def evaluate(cluster, number, expression):
     return cluster.ctl(number, "--longnames", "eval", expression)
 
 
-@pytest.mark.release
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("attempt", range(3))  # RabbitMQ alone gets stuck in most attempts, but not in all
-def test_a_late_reply_of_a_former_leader_leaves_no_client_stuck(side, attempt) -> None:
-    """Member 1 replies to clients of member 3 after member 2 has taken over, and then loses what they send it."""
+@contextmanager
+def reminders_suspended(cluster, number):
+    """Keep a member's janitor from reminding its channels. A suspension ends with the process that has made it."""
+    suspend = """
+        Jobs = [Pid || Pid <- processes(), {_, Stack} <- [process_info(Pid, current_stacktrace)],
+                       lists:keymember(rmqcluster_janitor_leaders, 1, Stack)],
+        Suspend = fun() -> lists:foreach(fun erlang:suspend_process/1, Jobs), timer:sleep(infinity) end,
+        length(Jobs) =:= 3 andalso register(suspender, spawn(Suspend))."""
+    wait_until(lambda: evaluate(cluster, number, suspend).strip() == "true", PATIENCE_SECONDS, "the jobs are suspended")
+    try:
+        yield
+    finally:
+        evaluate(cluster, number, "exit(whereis(suspender), kill).")
+
+
+def pass_late_reply(side, attempt):
+    """Let member 1 reply to clients of member 3 after member 2 has taken over, and then lose what they send it.
+
+    Asserts that all messages arrive. Returns whether the clients were stuck until they were reminded.
+    """
     cluster = side.cluster
     with side.quorum_queues(1, f"late{attempt}") as [queue], side.connect(3) as connection:
         former, heir = (f"{{'app1_{queue}', '{cluster.name(number)}'}}" for number in (1, 2))
         publisher = connection.channel()
         consumer = connection.channel()
         consumer.basic_qos(prefetch_count=1)
-        deliveries = consumer.consume(queue, inactivity_timeout=REMINDED_SECONDS)
+        deliveries = consumer.consume(queue, inactivity_timeout=1)
+
+        def receive(seconds=REMINDED_SECONDS):
+            return next((body for _, _, body in islice(deliveries, seconds) if body), None)
 
         def acknowledge_and_publish(body):
             consumer.basic_ack(multiple=True)
             publisher.basic_publish("", queue, body)
 
         publisher.basic_publish("", queue, b"first")
-        assert next(deliveries)[2] == b"first"
-        with faults.hold_back_data(cluster, Roles(1, 3, 2)):
-            acknowledge_and_publish(b"second")
-            evaluate(cluster, 1, f"ra:transfer_leadership({former}, {heir}).")
-            assert next(deliveries)[2] == b"second"
-        evaluate(cluster, 3, f"ok = ra:stop_server(quorum_queues, {former}).")  # its reply follows the late ones
-        acknowledge_and_publish(b"third")
-        evaluate(cluster, 1, f"ra:restart_server(quorum_queues, {former}).")
+        assert receive() == b"first"
+        with reminders_suspended(cluster, 3):  # so that a reminder has to repair the loss, and cannot prevent it
+            with faults.hold_back_data(cluster, Roles(1, 3, 2)):
+                acknowledge_and_publish(b"second")
+                evaluate(cluster, 1, f"ra:transfer_leadership({former}, {heir}).")
+                assert receive() == b"second"
+            evaluate(cluster, 3, f"ok = ra:stop_server(quorum_queues, {former}).")  # its reply follows the late ones
+            acknowledge_and_publish(b"third")
+            evaluate(cluster, 1, f"ra:restart_server(quorum_queues, {former}).")
+            without_reminder = receive(STUCK_SECONDS)
 
-        assert next(deliveries)[2] == b"third"
+        assert (without_reminder or receive()) == b"third"
         acknowledge_and_publish(b"last")
-        assert next(deliveries)[2] == b"last"
+        assert receive() == b"last"
+        return without_reminder is None
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+def test_a_late_reply_of_a_former_leader_leaves_no_client_stuck(side) -> None:
+    was_stuck = any(pass_late_reply(side, attempt) for attempt in range(LATE_REPLY_ATTEMPTS))
+
+    assert was_stuck, "no attempt has provoked the fault, so the repair was not tested"
 
 
 @pytest.mark.ci

@@ -15,7 +15,7 @@ main([Sources, Plugins]) ->
         fun unexpected_traces/0, fun drain_revived_at_once/0, fun drain_after_the_miss/0,
         fun questions_for_cancelled_consumers/0, fun scans_in_100_rounds/0, fun queue_that_is_listed_late/0,
         fun queue_while_removal_is_off/0, fun reminders_of_a_leader/0, fun reminders_of_a_former_leader/0,
-        fun reminders_of_a_slow_leader/0,
+        fun reminders_of_a_slow_leader/0, fun reminders_of_a_stopped_leader/0,
         fun writes_for_queues_that_others_removed/0, fun questions_in_three_searches/0, fun search_after_a_loss/0]].
 
 %% The cases.
@@ -51,6 +51,7 @@ questions_for_cancelled_consumers() ->
 reminders_of_a_leader() -> reminded_rounds(fun(_) -> node() end).
 reminders_of_a_former_leader() -> reminded_rounds(fun(_) -> other@nowhere end).
 reminders_of_a_slow_leader() -> reminded_rounds(fun(Round) when Round < 5 -> timeout; (_) -> node() end).
+reminders_of_a_stopped_leader() -> reminded_rounds(fun(Round) when Round < 5 -> noproc; (_) -> node() end).
 
 scans_in_100_rounds() ->
     ets:insert(rabbit_khepri_queue, [queue(1, lost_pid(1)), queue(2, self())]),
@@ -118,6 +119,7 @@ reminded_rounds(NamedLeader) ->
     {Rounds, _} = lists:mapfoldl(fun(Round, Before) ->
         set(query_result, case NamedLeader(Round) of
             timeout -> {timeout, {group, node()}};
+            noproc -> {error, noproc};
             Node -> {ok, {{1, 1}, [self()]}, {group, Node}}
         end),
         Schedule = rmqcluster_janitor_leaders:run_round(node(), Before),

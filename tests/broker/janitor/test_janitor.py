@@ -79,3 +79,7 @@ def test_channels_are_reminded_of_a_leader_ever_more_rarely(results):
 def test_a_reminder_waits_until_the_leader_confirms_its_role(results):
     assert results["reminders_of_a_former_leader"] == "[]"
     assert results["reminders_of_a_slow_leader"] == "[5,10,20,40]"
+
+
+def test_a_replica_that_is_down_is_asked_ever_more_rarely(results):
+    assert results["reminders_of_a_stopped_leader"] == "[8,16,32]"
