@@ -2,7 +2,9 @@
 
 import pytest
 
-from tests.sim.run import run_seed
+from tests.sim.faults import Fault, draw
+from tests.sim.run import converge, run_seed
+from tests.sim.world import World
 from tests.support.common import slow_after
 
 BLOCK = 25
@@ -62,3 +64,19 @@ def test_a_lease_holder_whose_disk_hangs_finishes_adding_replicas_before_another
 
     assert not result.failure, result
     assert any("n3#2" in line and "[710] the disk" in line for line in result.lines), result
+
+
+def test_a_restart_ends_the_pause_of_a_broker_that_awaits_a_broken_off_join() -> None:
+    """On Mnesia, this schedule does not end without the operator. The restart is what the manual advises."""
+    seed = 3600563
+    world = World(seed, draw(seed))
+    try:
+        world.schedule()
+        world.kernel.run_until(world.options.safety_seconds + 30)
+        [paused] = [broker for broker in world.brokers() if broker.awaits_all]
+        world.strike(Fault(world.kernel.now, "stop", world.names.index(paused.name), 0.0, 1, False))
+        converge(world)
+
+        assert world.checker.missing() == ""
+    finally:
+        world.kernel.close()
