@@ -195,8 +195,10 @@ class Agent:
         Without a ready broker the old time stands, because such an action may then rest on what the disk holds.
         """
         now = self._parts.clock.monotonic()
+        if now - observation.now < SLOW_DISK_SECONDS:
+            return observation
         broker = self._parts.broker.state()
-        if now - observation.now < SLOW_DISK_SECONDS or broker.phase is not BrokerPhase.READY:
+        if broker.phase is not BrokerPhase.READY:
             return observation
         disk_as_read = replace(observation.disk, went_back=False, damage=None)
         # A long action that has ended meanwhile may have changed the disk, so it counts as running for this tick.
