@@ -1,9 +1,12 @@
 """A supervisor still acts if each call to its disk takes longer than an observation stays fresh."""
 
+from dataclasses import replace
+
 import pytest
 
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.supervisor.agent.act import HESITATION_SECONDS
+from rmqcluster.supervisor.agent.prober import GAP_SECONDS
 from tests.sim.faults import FORMED_SECONDS, Fault
 from tests.sim.link_checks import CURE_SECONDS, is_aside
 from tests.sim.link_faults import limping_options
@@ -16,7 +19,7 @@ NODE = "rabbit@n1"
 CALL_SECONDS = 1.2 * HESITATION_SECONDS
 
 
-def slow_down(process, *slow_calls):
+def slow_down(process, *slow_calls, seconds=CALL_SECONDS):
     """Delay these calls of the process, and return a list that grows with each."""
     delayed = []
     step = process.step
@@ -25,7 +28,7 @@ def slow_down(process, *slow_calls):
         step(call)
         if call in slow_calls:
             delayed.append(call)
-            process.block(CALL_SECONDS)
+            process.block(seconds)
 
     process.step = slow_step
     return delayed
@@ -86,3 +89,31 @@ def test_without_a_ready_broker_the_observation_is_as_old_as_the_reading_of_the_
     world.kernel.run_until(world.kernel.now + 20)
 
     assert min(age for phase, age in ages if phase is not BrokerPhase.READY) > HESITATION_SECONDS
+
+
+def test_after_a_long_pause_the_observation_is_as_old_as_the_reading_of_the_disk(world):
+    process = world.processes[NODE]
+    slow_down(process, "volume.read", seconds=GAP_SECONDS + 1)
+    ages = record_ages(process)
+    world.kernel.run_until(world.kernel.now + 2 * GAP_SECONDS)
+
+    phase, age = ages[-1]
+    assert phase is BrokerPhase.READY
+    assert age > GAP_SECONDS
+
+
+def test_a_long_action_that_ends_during_a_slow_call_counts_as_running_for_that_tick(world):
+    agent = world.processes[NODE].agent
+    observe = agent._observe
+
+    def observe_slowly():
+        observation = replace(observe(), busy="drain")
+        world.processes[NODE].block(CALL_SECONDS)
+        return observation
+
+    agent._observe = observe_slowly
+    ages = record_ages(world.processes[NODE])
+    world.kernel.run_until(world.kernel.now + 5)
+
+    assert max(age for _, age in ages) < HESITATION_SECONDS
+    assert agent.snapshot.observation.busy == "drain"

@@ -43,6 +43,7 @@ from rmqcluster.supervisor.agent.file_watch import FileWatch
 from rmqcluster.supervisor.agent.link_news import LinkNews
 from rmqcluster.supervisor.agent.link_watch import LinkWatch
 from rmqcluster.supervisor.agent.memory import Memory, observe
+from rmqcluster.supervisor.agent.prober import GAP_SECONDS
 
 SLOW_DISK_SECONDS = HESITATION_SECONDS / 4  # the rest of that time is kept for deciding and announcing
 
@@ -193,9 +194,10 @@ class Agent:
 
         On a starved host or a slow disk, every observation would otherwise be too old for a destructive action.
         Without a ready broker the old time stands, because such an action may then rest on what the disk holds.
+        It also stands after a gap in which the whole process may have been paused, and the disk's health has aged.
         """
         now = self._parts.clock.monotonic()
-        if now - observation.now < SLOW_DISK_SECONDS:
+        if not SLOW_DISK_SECONDS <= now - observation.now <= GAP_SECONDS:
             return observation
         broker = self._parts.broker.state()
         if broker.phase is not BrokerPhase.READY:
