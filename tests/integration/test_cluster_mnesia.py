@@ -4,11 +4,12 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.clusters.cluster import Cluster
-from tests.support.common import PATIENCE_SECONDS, series_with_mnesia, wait_until
+from tests.support.clusters.cluster import Cluster, drain, publish_confirmed
+from tests.support.common import PATIENCE_SECONDS, never, series_with_mnesia, wait_until
 
 RESUMES = "rabbit_outside_app_process"  # in a minority that RabbitMQ paused: starts it again when the peers are back
 STANDS_BY = f"is_pid(whereis({RESUMES})) andalso whereis(rabbit) =:= undefined."
+TWO_CHECKS_SECONDS = 55.0  # in this time a paused broker is checked twice, and could be restarted
 
 
 @pytest.mark.slow
@@ -28,3 +29,53 @@ def test_a_paused_broker_whose_start_failed_is_restarted(make_cluster: Callable[
         lambda: cluster.has_broker(1) and cluster.broker_pid(1) != broker, PATIENCE_SECONDS, "a new broker boots"
     )
     cluster.await_members()
+
+
+@pytest.fixture
+def half_parted(make_cluster: Callable[..., Cluster]) -> Cluster:
+    """A cluster with one message, whose members 1 and 2 have lost each other and paused."""
+    cluster = make_cluster(series=series_with_mnesia())
+    cluster.form()
+    publish_confirmed(cluster, 3, [b"before"])
+    peer = f"'{cluster.name(2)}'"
+    cluster.ctl(1, "eval", f"erlang:set_cookie({peer}, wrong), erlang:disconnect_node({peer}).")
+    wait_until(lambda: all("true" in cluster.ctl(n, "eval", STANDS_BY) for n in (1, 2)), PATIENCE_SECONDS, "both pause")
+    return cluster
+
+
+@pytest.mark.slow
+def test_a_majority_serves_again_when_one_end_of_a_partial_partition_dies(half_parted: Cluster) -> None:
+    """RabbitMQ would keep the other end paused until the dead member is back, which it cannot be without its disk."""
+    cluster = half_parted
+    brokers = cluster.broker_pids()
+    never(lambda: cluster.broker_pids() != brokers, TWO_CHECKS_SECONDS, "a broker restarts into the partition")
+
+    cluster.kill(2)
+    wait_until(lambda: cluster.logged(1, "stays paused after a partial"), PATIENCE_SECONDS, "the other end restarts")
+    wait_until(lambda: cluster.amqp_is_open(1), PATIENCE_SECONDS, "it serves")
+    publish_confirmed(cluster, 1, [b"after"])
+
+    cluster.wipe_disk(2)
+    cluster.start(2)
+    cluster.await_members()
+    assert cluster.broker_pid(3) == brokers[3]
+    with cluster.channel(2) as channel:
+        assert set(drain(channel, "tasks.normal")) == {b"before", b"after"}
+
+
+@pytest.mark.slow
+def test_only_the_operator_gives_up_the_member_that_ran_last(half_parted: Cluster) -> None:
+    cluster = half_parted
+    brokers = [cluster.broker_pid(n) for n in (1, 2)]
+    cluster.kill(3)
+    cluster.ctl(1, "eval", f"erlang:set_cookie('{cluster.name(2)}', erlang:get_cookie()).")
+    cluster.wipe_disk(3)
+    cluster.start(3)
+    never(lambda: [cluster.broker_pid(n) for n in (1, 2)] != brokers, TWO_CHECKS_SECONDS, "a broker restarts")
+
+    cluster.terminate(1, 2)
+    assert [cluster.exit_code(n, PATIENCE_SECONDS) for n in (1, 2)] == [0, 0]
+    cluster.start(1, 2)
+    cluster.await_members()
+    with cluster.channel(3) as channel:
+        assert set(drain(channel, "tasks.normal")) == {b"before"}

@@ -248,6 +248,11 @@ class SimBroker:
         return up and self.paused_until <= self.world.kernel.now
 
     @property
+    def is_paused(self) -> bool:
+        """Has `pause_minority` stopped RabbitMQ, and not yet begun to start it?"""
+        return self.phase is BrokerPhase.STARTING and self._was_ready and not self._loaded and not self.stands
+
+    @property
     def is_leaving(self) -> bool:
         return self.phase is BrokerPhase.READY and self.process.agent.memory.stop_asked_at is not None
 

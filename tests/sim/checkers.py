@@ -204,6 +204,8 @@ class Checker:
             return
         if how == "kill" and process.broker.silent:  # frozen, and given up by its peers
             return
+        if process.broker.is_paused and process.broker.awaits_all:  # it serves nobody
+            return
         markers = [d.marker for d in self.world.disks.values() if d.marker and d.marker.stage is Stage.MEMBER]
         elsewhere = sum(1 for m in markers if m.cluster_id != marker.cluster_id) >= self.world.policy.majority
         booting = process.broker.phase is BrokerPhase.STARTING

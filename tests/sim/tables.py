@@ -122,7 +122,7 @@ class Tables:
 
     def would_wait_for(self, disks: Iterable["SimDisk"]) -> bool:
         """Is a disk lost? After a one-way cut two brokers wait for the entire cluster, and the one without its disk for
-        them: an operator has to restart one of the two, so the schedules leave this scene out.
+        them. If that is the third, an operator has to restart both, so the schedules leave lost disks out.
         """
         return self._mnesia and any(disk.wiped for disk in disks)
 
@@ -132,11 +132,22 @@ class Tables:
 
     def sees_enough(self, broker: "SimBroker") -> bool:
         """What `pause_minority` asks: are the Erlang machines of most members to be reached, whatever runs in them?"""
-        db, up = broker.disk.db, (BrokerPhase.STARTING, BrokerPhase.READY)
+        db = broker.disk.db
         assert db is not None
-        there = [b for b in self._world.brokers() if b.phase in up and b.name in db.cluster.members and not b.silent]
-        seen = sum(self._world.reachable(b.name, broker.name) for b in there)
+        seen = len(self._reached(db, broker.name))
         return seen >= len(db.cluster.members) if broker.awaits_all else seen > len(db.cluster.members) // 2
+
+    def _reached(self, db: "Db", asked_by: str) -> list["SimBroker"]:
+        """Return the members whose Erlang machines this member reaches."""
+        up = (BrokerPhase.STARTING, BrokerPhase.READY)
+        there = [b for b in self._world.brokers() if b.phase in up and b.name in db.cluster.members and not b.silent]
+        return [b for b in there if self._world.reachable(b.name, asked_by)]
+
+    def _facts_in_pause(self, db: "Db", name: str) -> TableFacts:
+        side = self._reached(db, name)
+        reaches = {b.name: frozenset(peer.name for peer in self._reached(db, b.name)) for b in side}
+        running = frozenset(b.name for b in side if b.serves)
+        return TableFacts(frozenset(db.cluster.members), reaches=reaches, running=running)
 
     def may_load(self, broker: "SimBroker") -> bool:
         """Does Mnesia come to an end with its tables, at the start of a member with data?"""
@@ -158,6 +169,8 @@ class Tables:
             present = self._present(db, broker.name)
             waiting = {b.name: 0 if b.has_tables else TABLES for b in present}
             facts = TableFacts(frozenset(db.cluster.members), frozenset(waiting), waiting, broker.stands, partitioned)
+        elif db is not None and broker.is_paused:
+            facts = self._facts_in_pause(db, broker.name)
         why_not = why_not_load(facts, missed, broker.name)
         if why_not or db is None:
             return why_not

@@ -2,9 +2,7 @@
 
 import pytest
 
-from tests.sim.faults import Fault, draw
-from tests.sim.run import converge, run_seed
-from tests.sim.world import World
+from tests.sim.run import run_seed
 from tests.support.common import slow_after
 
 BLOCK = 25
@@ -33,6 +31,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (2801495, ("n3#1", "[751]")),
         (2806318, ("n3#4", "[444]")),
         (3100843, ("n2#6", "[465]")),
+        (3600563, ("n1#", "[601]")),
     ],
     ids=[
         "a joiner restarts with the data of an abandoned founding",
@@ -42,6 +41,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a member is damaged before its replacement has ended",
         "a fourth member would join while one of three is down",
         "the only disk that is left is damaged",
+        "a paused broker and a broken-off join wait for each other",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
@@ -64,19 +64,3 @@ def test_a_lease_holder_whose_disk_hangs_finishes_adding_replicas_before_another
 
     assert not result.failure, result
     assert any("n3#2" in line and "[710] the disk" in line for line in result.lines), result
-
-
-def test_a_restart_ends_the_pause_of_a_broker_that_awaits_a_broken_off_join() -> None:
-    """On Mnesia, this schedule does not end without the operator. The restart is what the manual advises."""
-    seed = 3600563
-    world = World(seed, draw(seed))
-    try:
-        world.schedule()
-        world.kernel.run_until(world.options.safety_seconds + 30)
-        [paused] = [broker for broker in world.brokers() if broker.awaits_all]
-        world.strike(Fault(world.kernel.now, "stop", world.names.index(paused.name), 0.0, 1, False))
-        converge(world)
-
-        assert world.checker.missing() == ""
-    finally:
-        world.kernel.close()

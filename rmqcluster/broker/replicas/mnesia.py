@@ -44,6 +44,8 @@ def parse(found: object) -> TableFacts:
         {str(member): count if isinstance(count, int) else None for member, count in _items(waiting)},
         row.get("stands") is True,
         row.get("partitioned") is True,
+        {str(node): _names(connected) for node, connected in _items(row.get("reaches"))},
+        _names(row.get("running")),
     )
 
 

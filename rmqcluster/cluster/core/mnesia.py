@@ -21,6 +21,7 @@ from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Vi
 STANDING = "RabbitMQ is stopped in it, and nothing starts it"
 APART = "its Mnesia is connected to no other member"
 PARTITIONED = "its Mnesia is partitioned from members that it is connected to"
+AWAITS_ALL = "it stays paused until all members are present, although the partial partition has ended"
 TABLES_SECONDS = 60.0  # how long the absent members are waited for
 NOBODY_TO_COME_SECONDS = 10.0  # how long Mnesia is left to itself if the absent disks are known to be lost
 Missed = Mapping[str, frozenset[str] | None]  # by member: whom it missed; None if that is unknown
@@ -36,6 +37,10 @@ class TableFacts:
     waiting: Mapping[str, int | None] = field(default_factory=dict)
     stands: bool = False  # RabbitMQ neither runs nor boots, and does not wait for its peers in order to boot
     partitioned: bool = False  # it is connected again to members that it had taken for dead, and vice versa
+    # Only while `pause_minority` has paused it. For it and each node that it reaches: the Erlang nodes to which that
+    # one is connected, itself included. The set is empty if unknown.
+    reaches: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    running: frozenset[str] = frozenset()  # those nodes in `reaches` on which RabbitMQ runs
 
 
 def have_waited(o: Observation) -> bool:
@@ -104,6 +109,17 @@ def missed_with_joiners(o: Observation) -> Missed:
     return {**missed, **dict.fromkeys(joiners, frozenset[str]()), o.me: own_missed | joiners}
 
 
+def _could_resume(facts: TableFacts, me: str) -> bool:
+    """Tell whether the paused member `me` waits for absent members that it does not need.
+
+    Its side must be a majority whose members all reach each other and no other member, or the partition is still
+    partial. RabbitMQ must run on one of them, because otherwise an absent member may have the newest tables.
+    """
+    side = facts.reaches.get(me, frozenset()) & facts.members
+    is_closed = all(facts.reaches.get(node, frozenset()) & facts.members == side for node in side)
+    return is_closed and len(facts.members) // 2 < len(side) < len(facts.members) and bool(side & facts.running)
+
+
 def why_not_load(facts: TableFacts, missed: Missed, me: str) -> str:
     """Return why the member `me` may not load the tables from its own disk, or "" if it should.
 
@@ -114,6 +130,8 @@ def why_not_load(facts: TableFacts, missed: Missed, me: str) -> str:
         return STANDING
     if facts.partitioned:
         return PARTITIONED
+    if _could_resume(facts, me):
+        return AWAITS_ALL
     present = facts.connected & facts.members
     if present == {me} != facts.members:
         return APART

@@ -1,4 +1,4 @@
-"""Rules for a broker that is connected to its peers again, but whose Mnesia is still partitioned from theirs.
+"""Rules for a broker that is connected to its peers again, but that does not recover from a partition on Mnesia.
 
 Peers give up a broker that hangs for longer than `net_ticktime`. When it continues, the connections are back within
 milliseconds. `pause_minority` then sees a majority and does nothing, and Mnesia stays partitioned until one side boots
@@ -9,16 +9,26 @@ two sides would join them without making either reload its tables, and take each
 members would then see each other, but their metadata would differ for good (measured on Mnesia alone, with three
 nodes).
 
+In a *partial* partition, two brokers lose each other while a third sees both. `pause_minority` then pauses the two
+until all members are present. If one of them dies, or needs a serving majority to join again, only a restart ends the
+other's pause.
+
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
 """
 
 from rmqcluster.cluster.core import evidence
-from rmqcluster.cluster.core.actions import LoadTables, StopBroker
-from rmqcluster.cluster.core.mnesia import PARTITIONED
+from rmqcluster.cluster.core.actions import KillBroker, LoadTables, StopBroker
+from rmqcluster.cluster.core.mnesia import AWAITS_ALL, PARTITIONED
 from rmqcluster.cluster.core.model import Observation, View
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
-from rmqcluster.cluster.rules.shared import broker_ready, found_for, membership_confirmed, tables_checked_lately
+from rmqcluster.cluster.rules.shared import (
+    broker_ready,
+    broker_starting,
+    found_for,
+    membership_confirmed,
+    tables_checked_lately,
+)
 
 RECONNECTED_SECONDS = 10.0  # brokers that reconnect normally see each other well within this time
 
@@ -60,6 +70,22 @@ def not_checked_lately(o: Observation) -> bool:
     return o.busy is None and not tables_checked_lately(o)
 
 
+def awaits_absent_members(o: Observation) -> bool:
+    """Tell whether checks that span the grace period have all found the broker paused for members it does not need.
+
+    The time counts up to the last check, since the broker resumes by itself as soon as those members return.
+    """
+    if o.tables_check is None or o.tables_asked_at is None or not found_for(o, AWAITS_ALL, 0.0):
+        return False
+    return o.tables_asked_at - o.tables_check.since >= max(RECONNECTED_SECONDS, o.policy.grace_seconds)
+
+
+def restart_paused(o: Observation) -> Outcome:
+    """Kill the paused broker, whose application has already stopped. Other rules then boot it again with its data."""
+    text = "the broker stays paused after a partial partition, although it reaches a majority: it is restarted"
+    return Outcome((KillBroker(text),), text, "booting")
+
+
 def restart_partitioned(o: Observation) -> Outcome:
     """Stop the broker cleanly. Other rules then boot it again with its data."""
     text = "the broker is connected to its peers, but its Mnesia is partitioned from theirs: it is restarted"
@@ -77,9 +103,13 @@ def _rank(side: View) -> tuple[int, list[str]]:
 
 
 # fmt: off
-RULES = section(broker_ready,
-    Rule(634, (membership_confirmed, on_smaller_side, mnesia_partitioned), restart_partitioned,
-         "Mnesia reunites only when one side boots again; the smaller side does"),
-    Rule(636, (membership_confirmed, on_smaller_side, not_checked_lately), check_mnesia,
-         "a network partition heals by itself, one that only Mnesia remembers does not"),
+RULES = (
+    Rule(601, (broker_starting, awaits_absent_members), restart_paused,
+         "it would wait for all members, and the majority may need it"),
+    *section(broker_ready,
+        Rule(634, (membership_confirmed, on_smaller_side, mnesia_partitioned), restart_partitioned,
+             "Mnesia reunites only when one side boots again; the smaller side does"),
+        Rule(636, (membership_confirmed, on_smaller_side, not_checked_lately), check_mnesia,
+             "a network partition heals by itself, one that only Mnesia remembers does not"),
+    ),
 )

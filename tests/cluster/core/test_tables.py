@@ -7,6 +7,7 @@ import pytest
 
 from rmqcluster.cluster.core.mnesia import (
     APART,
+    AWAITS_ALL,
     PARTITIONED,
     STANDING,
     Missed,
@@ -103,3 +104,26 @@ def test_what_an_unproven_disk_missed_is_unknown(generation: int | None) -> None
 
     assert missed_by(observe(mine, store=stored(others, generations={A: 3, B: 3}))) == {A: None, B: None}
     assert missed_by(observe(DATA, store=None)) == {A: None}
+
+
+@pytest.mark.parametrize(
+    ("members", "reaches", "running", "is_needless"),
+    [
+        pytest.param("abc", {"a": "ac", "c": "ac"}, "c", True, id="the other end is gone"),
+        pytest.param("abc", {"a": "acx", "c": "ac", "x": ""}, "c", True, id="a stranger is connected"),
+        pytest.param("abcde", dict.fromkeys("acd", "acd"), "d", True, id="three of five"),
+        pytest.param("abc", {"a": "ac", "c": "abc"}, "c", False, id="still partial"),
+        pytest.param("abcde", {"a": "acd", "c": "ac", "d": "ad"}, "c", False, id="partial between two peers"),
+        pytest.param("abc", {"a": "ab", "b": "ab"}, "", False, id="the absent member ran last"),
+        pytest.param("abc", {"a": "abx", "b": "ab"}, "x", False, id="only a stranger runs"),
+        pytest.param("abc", {"a": "ac", "c": ""}, "c", False, id="a peer does not answer"),
+        pytest.param("abcd", {"a": "ac", "c": "ac"}, "c", False, id="no majority"),
+        pytest.param("abc", dict.fromkeys("abc", "abc"), "c", False, id="it is about to resume"),
+        pytest.param("", {"a": "ac", "c": "ac"}, "c", False, id="the members are unknown"),
+    ],
+)
+def test_a_pause_is_needless_only_in_a_closed_majority_with_a_running_broker(members, reaches, running, is_needless):
+    connections = {node: frozenset(connected) for node, connected in reaches.items()}
+    paused = TableFacts(frozenset(members), reaches=connections, running=frozenset(running))
+
+    assert why_not_load(paused, {}, "a") == (AWAITS_ALL if is_needless else "no table waits")

@@ -1,16 +1,44 @@
 """Brokers that see each other again while their metadata stays apart: one side boots again."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.mnesia import PARTITIONED, STANDING
-from rmqcluster.cluster.core.model import Observation, Policy, TablesCheck, View
+from rmqcluster.cluster.core.mnesia import AWAITS_ALL, PARTITIONED, STANDING
+from rmqcluster.cluster.core.model import Observation, Policy, Purpose, TablesCheck, View
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
-from tests.support.builders.rule_builder import ALL, NOW, A, B, C, committed, member, serving
+from tests.support.builders.rule_builder import (
+    ALL,
+    DATA,
+    NOW,
+    STARTING,
+    A,
+    B,
+    C,
+    broker,
+    committed,
+    member,
+    observe,
+    serving,
+)
+
+
+def test_601_restarts_a_broker_that_awaits_absent_members() -> None:
+    """601: a second check after the grace period has to confirm it, and Redis is not needed."""
+    paused = replace(broker(STARTING, Purpose.DATA), was_ready=True, since=NOW - 40.0)
+    check = TablesCheck(AWAITS_ALL, NOW - 21.0)
+    confirmed = observe(DATA, broker=paused, tables_check=check, tables_asked_at=NOW - 1.0, store=None)
+
+    fires(601, confirmed, act.KillBroker)
+    fires(609, replace(confirmed, tables_asked_at=check.since), act.LoadTables)
+    fires(610, replace(confirmed, busy="load tables"))
+    fires(610, replace(confirmed, policy=replace(confirmed.policy, grace_seconds=35.0)))
+    fires(610, replace(confirmed, broker=replace(paused, since=NOW - 10.0)))
+    fires(610, replace(confirmed, tables_check=replace(check, why_not="no table waits")))
 
 
 def test_634_restarts_the_smaller_side() -> None:
