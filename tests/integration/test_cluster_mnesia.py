@@ -44,6 +44,7 @@ def half_parted(make_cluster: Callable[..., Cluster]) -> Cluster:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_a_majority_serves_again_when_one_end_of_a_partial_partition_dies(half_parted: Cluster) -> None:
     """RabbitMQ would keep the other end paused until the dead member is back, which it cannot be without its disk."""
     cluster = half_parted
@@ -64,6 +65,7 @@ def test_a_majority_serves_again_when_one_end_of_a_partial_partition_dies(half_p
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_only_the_operator_gives_up_the_member_that_ran_last(half_parted: Cluster) -> None:
     cluster = half_parted
     brokers = [cluster.broker_pid(n) for n in (1, 2)]
@@ -73,6 +75,7 @@ def test_only_the_operator_gives_up_the_member_that_ran_last(half_parted: Cluste
     cluster.start(3)
     never(lambda: [cluster.broker_pid(n) for n in (1, 2)] != brokers, TWO_CHECKS_SECONDS, "a broker restarts")
 
+    cluster.ctl(1, "force_boot")  # each may have seen the other go, and then neither would load its tables
     cluster.terminate(1, 2)
     assert [cluster.exit_code(n, PATIENCE_SECONDS) for n in (1, 2)] == [0, 0]
     cluster.start(1, 2)

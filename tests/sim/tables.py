@@ -122,7 +122,7 @@ class Tables:
 
     def would_wait_for(self, disks: Iterable["SimDisk"]) -> bool:
         """Is a disk lost? After a one-way cut two brokers wait for the entire cluster, and the one without its disk for
-        them. If that is the third, an operator has to restart both, so the schedules leave lost disks out.
+        them. If that is the third, an operator has to force a boot, so the schedules leave lost disks out.
         """
         return self._mnesia and any(disk.wiped for disk in disks)
 

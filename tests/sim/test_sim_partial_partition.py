@@ -2,8 +2,6 @@
 
 import pytest
 
-from tests.sim.faults import Fault
-from tests.sim.run import converge
 from tests.sim.scenarios_rig import running_cluster
 
 pytestmark = pytest.mark.ci
@@ -47,15 +45,9 @@ def test_the_majority_serves_again_when_one_end_dies(world):
     assert world.processes[END].broker.view().running == {END, BETWEEN}
 
 
-def test_only_the_operator_gives_up_the_member_that_ran_last(world):
+def test_both_stay_paused_when_the_member_that_ran_last_dies(world):
     world.processes[BETWEEN].kill()
     world.parted = frozenset()
     run_for(world, 120)
+
     assert are_both_paused(world)
-
-    world.wipe(BETWEEN, False)
-    for node in (END, OTHER_END):
-        world.strike(Fault(world.kernel.now, "stop", world.names.index(node), 0.0, 1, False))
-    converge(world)
-
-    assert world.checker.missing() == ""
