@@ -270,6 +270,7 @@ class TablesCheck:
 
     why_not: str
     since: float
+    confirmed_seconds: float = 0.0  # from the first of those checks to the last; one that failed does not count
 
 
 @dataclass(frozen=True, slots=True)

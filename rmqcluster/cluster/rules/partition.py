@@ -75,9 +75,9 @@ def awaits_absent_members(o: Observation) -> bool:
 
     The time counts up to the last check, since the broker resumes by itself as soon as those members return.
     """
-    if o.tables_check is None or o.tables_asked_at is None or not found_for(o, AWAITS_ALL, 0.0):
+    if o.tables_check is None or not found_for(o, AWAITS_ALL, 0.0):
         return False
-    return o.tables_asked_at - o.tables_check.since >= max(RECONNECTED_SECONDS, o.policy.grace_seconds)
+    return o.tables_check.confirmed_seconds >= max(RECONNECTED_SECONDS, o.policy.grace_seconds)
 
 
 def restart_paused(o: Observation) -> Outcome:

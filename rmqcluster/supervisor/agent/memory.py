@@ -239,8 +239,10 @@ class Memory:
         A result from before `booting_since` belongs to an earlier boot, and does not count.
         """
         previous = self.tables_check
-        is_unchanged = previous is not None and previous.why_not == why_not and previous.since >= booting_since
-        self.tables_check = previous if is_unchanged else TablesCheck(why_not, now)
+        if previous is not None and previous.why_not == why_not and previous.since >= booting_since:
+            self.tables_check = TablesCheck(why_not, previous.since, now - previous.since)
+        else:
+            self.tables_check = TablesCheck(why_not, now)
 
     def end_again(self, store: StoreView | None) -> EndOperation | None:
         """Return the action that ends our last operation, if Redis still has that record and so needs it again."""

@@ -30,11 +30,11 @@ from tests.support.builders.rule_builder import (
 def test_601_restarts_a_broker_that_awaits_absent_members() -> None:
     """601: a second check after the grace period has to confirm it, and Redis is not needed."""
     paused = replace(broker(STARTING, Purpose.DATA), was_ready=True, since=NOW - 40.0)
-    check = TablesCheck(AWAITS_ALL, NOW - 21.0)
+    check = TablesCheck(AWAITS_ALL, NOW - 21.0, confirmed_seconds=20.0)
     confirmed = observe(DATA, broker=paused, tables_check=check, tables_asked_at=NOW - 1.0, store=None)
 
     fires(601, confirmed, act.KillBroker)
-    fires(609, replace(confirmed, tables_asked_at=check.since), act.LoadTables)
+    fires(610, replace(confirmed, tables_check=replace(check, confirmed_seconds=0.0)))  # the second check failed
     fires(610, replace(confirmed, busy="load tables"))
     fires(610, replace(confirmed, policy=replace(confirmed.policy, grace_seconds=35.0)))
     fires(610, replace(confirmed, broker=replace(paused, since=NOW - 10.0)))

@@ -176,7 +176,7 @@ def test_what_looks_find_counts_within_one_boot() -> None:
         (210.0, 140.0, APART, 210.0),
     ):
         memory.tables_seen(now, boot, why_not)
-        assert memory.tables_check == TablesCheck(why_not, since)
+        assert memory.tables_check == TablesCheck(why_not, since, now - since)
 
 
 def founding(memory: Memory, now: float, cluster_id: str, said: Announcement | None, listed: set[str]) -> Observation:
