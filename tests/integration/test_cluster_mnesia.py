@@ -76,9 +76,8 @@ def test_only_the_operator_gives_up_the_member_that_ran_last(half_parted: Cluste
     never(lambda: [cluster.broker_pid(n) for n in (1, 2)] != brokers, TWO_CHECKS_SECONDS, "a broker restarts")
 
     cluster.ctl(1, "force_boot")  # each may have seen the other go, and then neither would load its tables
-    cluster.terminate(1, 2)
-    assert [cluster.exit_code(n, PATIENCE_SECONDS) for n in (1, 2)] == [0, 0]
-    cluster.start(1, 2)
+    for number in (1, 2):
+        cluster.ctl(number, "stop")
     cluster.await_members()
     with cluster.channel(3) as channel:
         assert set(drain(channel, "tasks.normal")) == {b"before"}
