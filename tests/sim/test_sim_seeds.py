@@ -32,6 +32,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (2806318, ("n3#4", "[444]")),
         (3100843, ("n2#6", "[465]")),
         (3600563, ("n1#", "[601]")),
+        (3901196, ("n3#", "[442]")),
     ],
     ids=[
         "a joiner restarts with the data of an abandoned founding",
@@ -42,6 +43,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a fourth member would join while one of three is down",
         "the only disk that is left is damaged",
         "a paused broker and a broken-off join wait for each other",
+        "queues still list a forgotten node that holds an abandoned founding",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

@@ -220,7 +220,7 @@ def wiped(o: Observation) -> list[str]:
 
     Their brokers must be down, both by their own announcement and as the other brokers see it. A blank disk that is
     marked as joining this very cluster is only an interrupted join. That continues by itself, so it counts only if a
-    queue lists a replica on it.
+    queue lists a replica on it. So does the data of an unfinished founding or join, once its node has been forgotten.
     """
     if o.view is None or o.store is None:
         return []
@@ -232,9 +232,11 @@ def wiped(o: Observation) -> list[str]:
         has_lost_data = peer.disk is DiskKind.AMNESIC or (
             peer.disk is DiskKind.BLANK and peer.cluster_id != o.disk.cluster_id
         )
-        if (has_lost_data and node in o.view.members) or (
-            has_replicas and peer.disk in (DiskKind.AMNESIC, DiskKind.BLANK)
-        ):
+        is_member = node in o.view.members
+        would_join_empty = peer.disk in (DiskKind.AMNESIC, DiskKind.BLANK) or (
+            peer.disk is DiskKind.UNCOMMITTED and not is_member
+        )
+        if (has_lost_data and is_member) or (has_replicas and would_join_empty):
             wiped_nodes.append(node)
     return sorted(wiped_nodes)
 

@@ -123,6 +123,24 @@ def join_not_granted(o: Observation) -> bool:
     return evidence.committed_id(o) is not None and not join_is_granted(o)
 
 
+def join_is_blocked(o: Observation) -> bool:
+    """Tell whether the lease holder announces an obstacle to this node's join, such as replicas under its name."""
+    return evidence.blocker(o) is not None
+
+
+def wait_for_blocker(o: Observation) -> Outcome:
+    """Wait without requesting the join. Hold the node if the obstacle needs the operator, or lasts too long."""
+    blocker = evidence.blocker(o)
+    assert blocker is not None, "guarded by join_is_blocked"
+    if not blocker.kind.holds and not o.waited(o.broker.since, o.policy.master_wait_seconds):
+        return Outcome(text=f"cannot join yet: {blocker.what}", state="waiting")
+    return holding(
+        f"BLANK DISK under a name that queues still list; client ports CLOSED. Nothing was done: {blocker.what}",
+        "remove the obstacle that its HELD line names; then it joins by itself",
+        HoldKind.BLANK_DISK,
+    )
+
+
 def missing_for_founding(o: Observation) -> str:
     """Describe what a founding is still waiting for."""
     blanks = evidence.blank_announcements(o)
@@ -249,6 +267,8 @@ RULES = section(broker_down,
     Rule(420, (redis_silent,), wait_for_redis, "a blank node does nothing without Redis"),
     Rule(430, (cookie_differs,), hold_different_cookie,
          "brokers with different cookies cannot connect, and a second cluster must not start beside theirs"),
+    Rule(442, (target_known, join_not_granted, join_is_blocked), wait_for_blocker,
+         "its requests would keep the lease holder from removing its old replicas"),
     Rule(443, (target_known, no_place_left), hold_surplus,
          "each surplus member makes the loss of the majority more likely"),
     Rule(444, (join_would_cost_majority,), put_off_join, "a join that breaks off must leave a majority"),

@@ -10,7 +10,7 @@ from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.model import Disk, DiskKind, Observation, Policy, Purpose, Record, View
 from rmqcluster.cluster.core.operations import OperationKind
-from rmqcluster.cluster.core.remarks import Hold, HoldKind
+from rmqcluster.cluster.core.remarks import Blocker, BlockerKind, Hold, HoldKind
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import (
     BLANK,
@@ -114,6 +114,24 @@ def test_444_no_join_begins_that_could_leave_the_members_without_a_majority(runn
 @pytest.mark.parametrize(("running_count", "listed_count"), [(1, 1), (2, 2), (3, 3), (3, 4), (4, 5)])
 def test_444_lets_every_other_join_begin(running_count, listed_count):
     fires(445, beside(running_count, listed_count), act.StartOperation)
+
+
+@pytest.mark.parametrize("disk", [FOUNDING, JOINING])
+def test_442_requests_no_join_while_queues_list_its_name(disk: Disk) -> None:
+    """442: each request would take the operation record, which the removal of those replicas needs."""
+    abandoned = replace(disk, marker=replace(disk.marker, cluster_id=OTHER_ID))
+
+    def blocked(store, blocker):
+        announcements = {**store.announcements, B: replace(store.announcements[B], findings=(blocker,))}
+        return observe(abandoned, store=replace(store, announcements=announcements))
+
+    passing = Blocker(A, "waits for its old replicas to be removed", BlockerKind.WAITS)
+
+    assert fires(442, blocked(joinable(None), passing)).held is None
+    assert "no leader" in fires(442, blocked(joinable(None), Blocker(A, "q has no leader"))).held.what
+    fires(445, observe(abandoned, store=joinable(None)), act.StartOperation)
+    fires(450, blocked(joinable(), passing), act.StartBroker)
+    fires(480, blocked(replace(joinable(None), master=None), passing))
 
 
 def test_445_asks_for_its_turn_to_join() -> None:

@@ -149,6 +149,17 @@ def test_743_a_join_under_a_listed_name_ends() -> None:
     assert decide(MONITOR_RULES, replace(o, queues=report(queue(members={A, B}), running={A, B}))).rule != 743
 
 
+def test_743_refuses_unfinished_data_only_once_its_node_is_forgotten() -> None:
+    """743: while the cluster lists the node, that data may be the replicas that its queues count on."""
+    o = c_wiped(said={"disk": DiskKind.UNCOMMITTED})
+    asking = replace(o, store=replace(o.store, operation=operation(OperationKind.JOIN, C)))
+    without_it = View(frozenset({A, B}), frozenset({A, B}))
+
+    assert decide(MONITOR_RULES, asking).rule != 743
+    fires(743, replace(asking, view=without_it), act.EndOperation)
+    assert all(decide(MONITOR_RULES, replace(o, view=view)).rule != 876 for view in (o.view, without_it))
+
+
 def test_743_a_join_ends_with_the_disk_of_who_was_let_in() -> None:
     """743: a member for a moment, now blank again: nobody would end its join, and nothing else may begin meanwhile."""
     wiped = c_wiped()
