@@ -39,6 +39,7 @@ def test_601_restarts_a_broker_that_awaits_absent_members() -> None:
     fires(610, replace(confirmed, policy=replace(confirmed.policy, grace_seconds=35.0)))
     fires(610, replace(confirmed, broker=replace(paused, since=NOW - 10.0)))
     fires(610, replace(confirmed, tables_check=replace(check, why_not="no table waits")))
+    fires(640, serving(tables_check=replace(check, since=NOW)))
 
 
 def test_634_restarts_the_smaller_side() -> None:
