@@ -84,6 +84,7 @@ class LinkView:
     yields_since: float | None = None  # since when its own report has said `yields`
     is_isolated: bool = False  # no other supervisor has answered, many times in a row
     stalled_at: float = 0.0  # when its own last stall ended
+    newcomer_at: float = 0.0  # when it last heard a run of another supervisor for the first time
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ from rmqcluster.cluster.rules.shared import (
 )
 
 NAMING_SECONDS = 10.0  # a fault is at least this old when it is named, which counts towards the grace period
+MEASURING_SECONDS = 12.0  # a supervisor that has just started reports no stalls, whatever its host does
 AWAKE_SECONDS = 4.0  # a member that stalls steps aside only within this time after a stall
 HAND_OVER_SECONDS = 3.0  # for moving the leaders away
 SOUND_SECONDS = 20.0  # how long the fault must be over before the first return; this doubles with each further one
@@ -62,7 +63,8 @@ def yields(o: Observation) -> bool:
         return False
     if drain_on_bad_link(o):
         return not limping.why_not_spared(o, o.me)
-    return limping.limping(o) == o.me and _has_lasted(o) and not limping.why_not_set_aside(o)
+    is_due = limping.limping(o) == o.me and _has_lasted(o) and o.waited(o.links.newcomer_at, MEASURING_SECONDS)
+    return is_due and not limping.why_not_set_aside(o)
 
 
 def _has_lasted(o: Observation) -> bool:

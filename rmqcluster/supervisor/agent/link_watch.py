@@ -102,6 +102,7 @@ class LinkWatch:
         self._port_of_boot: float | None = None
         self._needs: tuple[Needs | None, float] = (None, -math.inf)  # with the time of that reading
         self._round_at = -math.inf
+        self._newcomer_at = 0.0
         self.on_news: Callable[[], None] = lambda: None
 
     def follow(self, o: Observation, *, accepts_logins: bool = False) -> None:
@@ -149,6 +150,7 @@ class LinkWatch:
                 self._yields_since,
                 is_isolated,
                 self._stalls.stalled_at,
+                self._newcomer_at,
             )
 
     def _completed(self, own: LinkReport, o: Observation, now: float) -> LinkReport:
@@ -270,6 +272,7 @@ class LinkWatch:
             # The probes that failed while it was away say nothing about the link.
             peer.rounds = ()
             peer.link = None
+            self._newcomer_at = self._clock.monotonic()
         peer.report = report
         peer.made_after = made_after
 

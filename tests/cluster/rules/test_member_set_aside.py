@@ -61,6 +61,13 @@ def test_507_a_member_with_a_lasting_fault_steps_aside() -> None:
     assert decision.actions[0].hand_over_seconds > 0
 
 
+def test_it_waits_until_a_member_that_has_just_started_could_have_measured_its_stalls() -> None:
+    o = limps()
+
+    fires(507, o.but(links=replace(o.links, newcomer_at=NOW - 12.0)), StepAside)
+    assert outcome(o.but(links=replace(o.links, newcomer_at=NOW - 11.0)))[0] != 507
+
+
 def test_it_needs_no_redis() -> None:
     without_redis = {name: {"has_redis": False} for name in "abc"}
 

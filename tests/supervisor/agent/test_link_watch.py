@@ -36,6 +36,21 @@ def test_the_large_probe_goes_where_it_is_accepted_in_silence(has_tls, view, of_
     assert network.probe.call_args.kwargs["large_port"] == large_port
 
 
+def test_a_supervisor_is_a_newcomer_again_after_its_restart() -> None:
+    o = with_links(reports(), store=committed(member(B, http=f"b:{SUPERVISOR_PORT}")))
+    report = o.links.reports[B]
+    answers = [[(report, 0.0)], [(report, 0.0)], [(replace(report, instance="the next"), 0.0)]]
+    network = Mock(fetch=Mock(side_effect=answers), probe=Mock(return_value=None))
+    clock = Mock()
+    watch = LinkWatch(network, clock, lambda call: call(), Mock(percent=0), None)
+    watch.follow(o)
+
+    for seconds, newcomer_at in ((0, NOW), (5, NOW), (10, NOW + 10)):
+        clock.monotonic.return_value = NOW + seconds
+        watch.step()
+        assert watch.view().newcomer_at == newcomer_at
+
+
 def test_a_round_trip_that_cannot_be_repeated_stops_counting() -> None:
     network = Mock(fetch=lambda *_: None, probe=Mock(side_effect=[Round(4, 4, 0.001, 0.001), None]))
     clock = Mock(monotonic=Mock(return_value=NOW))
