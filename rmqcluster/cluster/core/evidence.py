@@ -31,6 +31,7 @@ from rmqcluster.cluster.core.versions import series
 
 ANSWER_SECONDS_MIN = 8.0  # the shortest time for which a broker's view counts
 WAITING_SECONDS_MAX = 25.0  # the most that a wait for a frozen peer can add to that time
+STRANGER_BOOT_SECONDS = 60.0  # how long a joiner's data may take to appear in another cluster than its marker names
 
 
 @once
@@ -450,7 +451,9 @@ def strayed(o: Observation) -> bool:
     """Tell whether this joiner's broker runs outside the cluster that it was to join.
 
     That is so if it is alone, or if its join target does not list it. A broker that is still booting with its data
-    counts too: it runs no peer discovery, and would wait for ever for the members of another founding.
+    counts too: it runs no peer discovery, and would wait for ever for the members of another founding. If the
+    target's cluster is not the one in the marker, it may list this name for another disk. So such a boot has also
+    strayed if the target sees a majority, but does not see this broker in time.
 
     The target's list counts only once it must be newer than this boot. An announcement is never older than one TTL,
     but the list in it may have been old already, if the target's broker has not answered since.
@@ -465,7 +468,11 @@ def strayed(o: Observation) -> bool:
     if target is None or target.view is None or o.busy is not None:
         return False
     oldest_list_seconds = o.policy.ttl_seconds + answer_seconds(o.policy) + WAITING_SECONDS_MAX
-    return o.waited(o.broker.since, oldest_list_seconds) and o.me not in target.view.members
+    if not o.waited(o.broker.since, oldest_list_seconds):
+        return False
+    is_stranger = boots_with_data and target.node in listed_by_strangers(o) and target.view.sees_majority()
+    has_missed_boot = o.me not in target.view.running and o.waited(o.broker.since, STRANGER_BOOT_SECONDS)
+    return o.me not in target.view.members or (is_stranger and has_missed_boot)
 
 
 def answer_seconds(policy: Policy) -> float:

@@ -41,6 +41,8 @@ from rmqcluster.cluster.rules.shared import (
     was_a_member,
 )
 
+STRANGER_BOOTS = 3  # after so many exits, a joiner's data is taken not to belong to the cluster that lists its name
+
 
 def data_lost(o: Observation) -> bool:
     """Tell whether this disk belonged to a member, but its data is gone, is an old copy, or is to be rebuilt."""
@@ -62,9 +64,16 @@ def blank_under_known_name(o: Observation) -> bool:
 
 
 def founded_under_known_name(o: Observation) -> bool:
-    """Tell whether this disk holds an unfinished founding, although another cluster's members list this node."""
-    is_unfinished_founding = o.disk.kind is DiskKind.UNCOMMITTED and evidence.stage(o) is Stage.FOUNDING
-    return is_unfinished_founding and bool(evidence.listed_by_strangers(o))
+    """Tell whether this disk holds an unfinished founding, although another cluster's members list this node.
+
+    A joiner may have arrived in their cluster. So its data counts only once it has strayed, or keeps failing to boot
+    while others serve.
+    """
+    if o.disk.kind is not DiskKind.UNCOMMITTED or not evidence.listed_by_strangers(o):
+        return False
+    boot_failures = sum(not broker_exit.configuration for broker_exit in o.broker.exits)
+    fails_alone = boot_failures >= STRANGER_BOOTS and any(peer.mutual for peer in evidence.others(o).values())
+    return evidence.stage(o) is Stage.FOUNDING or o.strayed or fails_alone
 
 
 def name_still_listed(o: Observation) -> bool:

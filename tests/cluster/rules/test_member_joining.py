@@ -124,6 +124,23 @@ def test_590_kills_who_boots_with_the_data_of_another_founding() -> None:
     fires(610, joiner(STARTING, store=unaware))
 
 
+def test_590_kills_who_boots_in_vain_under_a_name_that_another_cluster_lists() -> None:
+    """590: a second instance has joined there under this name."""
+
+    def booting(running, seconds=60.0, cluster_id=OTHER_ID):
+        view = View(frozenset({A, B, C}), frozenset(running))
+        return joiner(
+            STARTING,
+            disk=replace(JOINING, marker=Marker(cluster_id, Stage.JOINING, 1)),
+            broker=broker(STARTING, Purpose.DATA, since=NOW - seconds),
+            store=committed(member(B, view=view), member(C, view=view)),
+        )
+
+    fires(590, booting({B, C}), act.KillBroker)
+    for other in (booting({B, C}, seconds=59.0), booting({B, C}, cluster_id=ID), booting({A, B, C}), booting({B})):
+        assert decide(MEMBER_RULES, other).rule in (609, 610)
+
+
 def test_593_holds_a_joiner_without_proof() -> None:
     """593: it may be a member that nobody can hear; the status reports it, and a proof still promotes it."""
     late = replace(joiner(READY).broker, since=NOW - Policy().master_wait_seconds)

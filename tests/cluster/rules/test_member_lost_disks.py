@@ -7,7 +7,7 @@ import pytest
 
 from rmqcluster.base.config.policy import Policy
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.model import Disk, DiskKind, DiskReport, Marker, Purpose, Stage, View
+from rmqcluster.cluster.core.model import Disk, DiskKind, DiskReport, Exit, Marker, Purpose, Stage, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.rules.announcement import announced_disk
 from rmqcluster.cluster.rules.engine import decide
@@ -23,6 +23,7 @@ from tests.support.builders.rule_builder import (
     JOINING,
     KNOWS_ALL,
     LEASE_OF_B,
+    NOW,
     OTHER_ID,
     READY,
     STARTING,
@@ -172,6 +173,26 @@ def test_255_holds_a_founding_under_a_listed_name() -> None:
     disk = replace(FOUNDING, marker=Marker(OTHER_ID, Stage.FOUNDING, 1))
 
     fires(255, observe(disk, store=committed()))
+
+
+def test_255_holds_a_joiner_of_another_founding_only_once_its_data_has_failed_to_boot() -> None:
+    """255: it may have arrived in the cluster that lists it, so that is tried first."""
+    o = observe(replace(JOINING, marker=Marker(OTHER_ID, Stage.JOINING, 1)), store=committed())
+    crash = Exit(1, "inconsistent_cluster", False, NOW - 100.0)
+    crashing = o.but(broker=replace(o.broker, exits=(crash,) * 3))
+    unconfirmed = committed(member(B, mutual=None), member(C, mutual=None))
+
+    for outside in (o.but(strayed=True), crashing):
+        fires(255, outside)
+        assert announced_disk(outside) is DiskKind.BLANK
+    fires(370, o, act.Leave, act.StartBroker)
+    for other in (
+        crashing.but(disk=JOINING),
+        crashing.but(store=unconfirmed),
+        o.but(broker=replace(o.broker, exits=(crash,) * 2)),
+        o.but(broker=replace(o.broker, exits=(replace(crash, configuration=True),) * 3)),
+    ):
+        assert decide(MEMBER_RULES, other).rule != 255
 
 
 @pytest.mark.parametrize(
