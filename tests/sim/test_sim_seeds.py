@@ -33,6 +33,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (3100843, ("n2#6", "[465]")),
         (3600563, ("n1#", "[601]")),
         (3901196, ("n3#", "[442]")),
+        (3901656, ("n1#", "[255]")),
     ],
     ids=[
         "a joiner restarts with the data of an abandoned founding",
@@ -44,6 +45,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "the only disk that is left is damaged",
         "a paused broker and a broken-off join wait for each other",
         "queues still list a forgotten node that holds an abandoned founding",
+        "a twin has joined under the name of a node that holds an abandoned founding",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
@@ -61,8 +63,24 @@ def test_a_slow_redis_does_not_make_a_cluster_without_accounts_look_healthy() ->
     assert any("n1#1" in line and "unproven [650]" in line for line in result.lines), result
 
 
-def test_a_lease_holder_whose_disk_hangs_finishes_adding_replicas_before_another_begins() -> None:
-    result = run_seed(3000330, tracing=True)
+@pytest.mark.parametrize(
+    ("seed", "scene"),
+    [
+        (3000330, ("n3#2", "[710] the disk")),
+        (3901668, ("n1#1", "pause_at_act")),
+        (4000210, ("n3#7", "replace: no answer in time")),
+    ],
+    ids=["the lease holder's disk hangs", "the lease holder freezes", "the command times out"],
+)
+def test_nothing_else_begins_while_a_joiners_replicas_may_still_be_added(seed: int, scene: tuple[str, str]) -> None:
+    result = run_seed(seed, tracing=True)
 
     assert not result.failure, result
-    assert any("n3#2" in line and "[710] the disk" in line for line in result.lines), result
+    assert any(all(words in line for words in scene) for line in result.lines), result
+
+
+def test_no_member_steps_aside_beside_one_that_has_just_started_on_a_stalling_host() -> None:
+    result = run_seed(3901333, tracing=True)
+
+    assert not result.failure, result
+    assert any("n3#4" in line and "broker ready" in line for line in result.lines), result

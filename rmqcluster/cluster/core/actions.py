@@ -164,6 +164,24 @@ class ReadyOperation:
 
 
 @dataclass(frozen=True, slots=True)
+class ClaimGrowth:
+    """Become the `grower` of a join, so that no other member adds its replicas or ends it meanwhile.
+
+    This requires our lease, and that the record is still that of `operation` and names no other grower.
+    """
+
+    operation: Operation
+    epoch: int
+
+
+@dataclass(frozen=True, slots=True)
+class ReleaseGrowth:
+    """Clear the `grower` of a join, if the record is still that of `operation` and names the same one."""
+
+    operation: Operation
+
+
+@dataclass(frozen=True, slots=True)
 class RenewOperation:
     """Move the deadline to `seconds` from now, if the record is still that of `operation`."""
 
@@ -375,6 +393,8 @@ StoreAction = (
     | ClaimOperation
     | RenewOperation
     | ReadyOperation
+    | ClaimGrowth
+    | ReleaseGrowth
     | EndOperation
     | ForgetName
     | OfferFounder

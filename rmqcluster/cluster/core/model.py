@@ -353,6 +353,7 @@ class Observation(_Answered):
     # How old the current operation already was at our last reading that lacked it (`evidence.operation_read_late`).
     operation_read_late_seconds: float = 0.0
     handled: frozenset[str] = frozenset()  # the steps of operations that this process has begun (`operations.step`)
+    growth_timed_out_at: float | None = None  # when a command that adds a joiner's replicas last timed out
     queues: QueueReport | None = None  # the last queue inspection; None if there is none, or it is outdated
     queues_at: float = 0.0  # when that inspection began
     converting_at: float = 0.0  # when a conversion or another operation run by a command was last seen; 0 if never

@@ -84,6 +84,7 @@ class Operation:
     # For a recover or an accept, the members whose disks the operator has given up. For a retire, all members that
     # leave.
     lost: frozenset[str] | None = None
+    grower: str = ""  # for a join: the member whose command may be adding the subject's replicas
 
 
 class By(Enum):

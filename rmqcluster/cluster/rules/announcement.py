@@ -255,6 +255,8 @@ def held_operation(o: Observation, before: Held | None, left_open: str) -> Held 
         return own_join, o.store.at + o.store.operation_left_seconds
     if before is None or o.busy is not None or before[0].id == left_open:
         return before
+    if before[0].grower and upkeep.growth_may_go_on(o):
+        return before
     boots_for_it = is_starting and before[0].subject == o.me and before[0].kind in (*JOINS, OperationKind.RECOVER)
     return before if boots_for_it else None
 

@@ -10,7 +10,15 @@ all files, and the matching row with the lowest number decides.
 """
 
 from rmqcluster.cluster.core import evidence, limping, repairs, upkeep
-from rmqcluster.cluster.core.actions import EndOperation, Perform, RaiseEpoch, ReleaseLease, SetMaster, TakeLease
+from rmqcluster.cluster.core.actions import (
+    EndOperation,
+    Perform,
+    RaiseEpoch,
+    ReleaseGrowth,
+    ReleaseLease,
+    SetMaster,
+    TakeLease,
+)
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.cluster.core.operations import KINDS, LATE, By, OperationKind, in_words, is_repair
 from rmqcluster.cluster.core.queues.helpers import helpers
@@ -24,6 +32,7 @@ from rmqcluster.cluster.rules.shared import (
     joiner_inspection_due,
     lease_epoch,
     lease_is_mine,
+    no_grower,
     not_busy,
     replicas_missing,
     store,
@@ -129,9 +138,13 @@ def executor_is_gone(o: Observation) -> bool:
     if operation is None or operation.ready or operation.executor in ("", o.me):
         return False
     needs_broker = KINDS[operation.kind].by is not By.SUBJECT
-    may_be_alive = not evidence.store_is_steady(o) or operation.executor in upkeep.live_members(o)
-    is_missed_for_long = o.waited(o.missed_since.get(operation.executor, o.now), HANG_SECONDS)
-    return needs_broker and not may_be_alive and is_missed_for_long and evidence.is_gone(o, operation.executor)
+    return needs_broker and _is_gone_for_long(o, operation.executor)
+
+
+def _is_gone_for_long(o: Observation, node: str) -> bool:
+    may_be_alive = not evidence.store_is_steady(o) or node in upkeep.live_members(o)
+    is_missed_for_long = o.waited(o.missed_since.get(node, o.now), HANG_SECONDS)
+    return not may_be_alive and is_missed_for_long and evidence.is_gone(o, node)
 
 
 def executor_lost_its_disk(o: Observation) -> bool:
@@ -206,16 +219,23 @@ def joiner_lacks_replicas(o: Observation) -> bool:
     operation = evidence.operation(o)
     subject = operation.subject if operation is not None and join_under_way(o) else None
     has_arrived = o.view is not None and subject in upkeep.live_members(o) & o.view.running
-    return has_arrived and o.busy is None and replicas_missing(o)
+    return has_arrived and under_way(o).grower in ("", o.me) and o.busy is None and replicas_missing(o)
 
 
-def growing_for_join(o: Observation) -> bool:
-    """Tell whether this member is adding the replicas of a join, and its broker can finish that.
+def own_growth_is_over(o: Observation) -> bool:
+    """Tell whether the record names this member as the grower, and no command of that growth can still be running."""
+    operation = evidence.operation(o)
+    return operation is not None and operation.grower == o.me and o.busy is None and not upkeep.growth_may_go_on(o)
 
-    The record does not name who does this part, so the next lease holder would add them at the same time.
-    """
-    is_growing = join_under_way(o) and under_way(o).ready and o.busy == under_way(o).kind
-    return is_growing and o.view is not None and o.view.sees_majority() and o.stop_asked_at is None
+
+def grower_is_gone(o: Observation) -> bool:
+    """Tell whether the record names another member as the grower, whose broker has exited or has long been missing."""
+    operation = evidence.operation(o)
+    if operation is None or operation.grower in ("", o.me):
+        return False
+    announced = evidence.others(o).get(operation.grower)
+    has_exited = announced is not None and announced.broker is BrokerPhase.DOWN
+    return has_exited or _is_gone_for_long(o, operation.grower)
 
 
 def join_is_complete(o: Observation) -> bool:
@@ -364,6 +384,11 @@ def grow_for_join(o: Observation) -> Outcome:
     return Outcome((Perform(operation, lease_epoch(o), part=2),), text)
 
 
+def release_growth(o: Observation) -> Outcome:
+    """Clear the grower, so that the join can end, or another member can add the remaining replicas."""
+    return Outcome((ReleaseGrowth(under_way(o)),))
+
+
 def complete_join(o: Observation) -> Outcome:
     """End the join as done, and say whether any replicas are still missing."""
     operation = under_way(o)
@@ -388,8 +413,8 @@ def complete_retirement(o: Observation) -> Outcome:
 # fmt: off
 RULES = (
     Rule(705, (operation_abandoned,), end_abandoned, "an abandoned operation would block all others"),
+    Rule(708, (own_growth_is_over,), release_growth, "a join stays open only while its growth may be running"),
     *section(cannot_act,
-        Rule(708, (lease_is_mine, growing_for_join), idle, "one member at a time adds replicas"),
         Rule(710, (lease_is_mine,), release, "only a member whose broker sees a majority holds the lease"),
         Rule(720, (), idle, "this member cannot act for the cluster"),
     ),
@@ -402,7 +427,7 @@ RULES = (
     *section(lease_is_mine,
         Rule(742, (executor_is_gone,), end_for_gone_executor,
              "an operation ends with its executor's broker; unfinished work is evaluated again"),
-        Rule(743, (joiner_is_listed,), refuse_join,
+        Rule(743, (joiner_is_listed, no_grower), refuse_join,
              "a blank node under a listed name has to be replaced, not just joined"),
         Rule(744, (executor_lost_its_disk,), end_for_lost_disk, "its return must not wait for a deadline"),
     ),
@@ -410,12 +435,15 @@ RULES = (
     Rule(746, (lease_is_mine, failover_requested), fail_over, "the operator requested it"),
     *section(lease_is_mine,
         Rule(747, (operation_to_perform,), perform, "one member carries out a cluster operation, once"),
-        Rule(748, (join_is_complete,), complete_join, "a join ends when its subject is confirmed and caught up"),
+        Rule(748, (join_is_complete, no_grower), complete_join,
+             "a join ends when its subject is confirmed and caught up"),
         Rule(749, (joiner_to_admit,), admit, "a blank node under a listed name would vote on data that it never had"),
         Rule(750, (joiner_lacks_replicas,), grow_for_join,
              "a join includes the replicas of the new member"),
-        Rule(751, (joiner_lost_its_data,), end_for_lost_data, "its record would block the replacement that it needs"),
+        Rule(751, (joiner_lost_its_data, no_grower), end_for_lost_data,
+             "its record would block the replacement that it needs"),
         Rule(752, (subject_has_retired,), complete_retirement, "its record would block all others until its deadline"),
+        Rule(753, (grower_is_gone,), release_growth, "a command ends with its broker"),
         Rule(755, (join_under_way, joiner_inspection_due), inspect_queues,
              "the replication of queues is read, never assumed"),
         Rule(758, (conversion_to_inspect,), inspect_queues,

@@ -175,6 +175,12 @@ def no_operation(o: Observation) -> bool:
     return o.store is not None and o.store.operation is None
 
 
+def no_grower(o: Observation) -> bool:
+    """Tell whether no member's command may be adding the replicas of a joiner. A join ends only then."""
+    operation = evidence.operation(o)
+    return operation is None or not operation.grower
+
+
 def join_is_granted(o: Observation) -> bool:
     """Tell whether the lease holder has admitted this node, after checking that no queue still lists its name."""
     operation = evidence.operation_on_me(o, *JOINS)

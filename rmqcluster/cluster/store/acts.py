@@ -25,6 +25,8 @@ ACTS: dict[type[actions.StoreAction], Callable[[Contents, Actor, Any], bool]] = 
     actions.StartOperation: operation_record.start_operation,
     actions.ClaimOperation: operation_record.claim_operation,
     actions.ReadyOperation: operation_record.ready_operation,
+    actions.ClaimGrowth: operation_record.claim_growth,
+    actions.ReleaseGrowth: operation_record.release_growth,
     actions.RenewOperation: operation_record.renew_operation,
     actions.EndOperation: operation_record.end_operation,
 }

@@ -294,7 +294,7 @@ operation = record(
         maybe(node): "target",
         maybe(nodes): "lost",
     },
-    {flag: "ready"},
+    {flag: "ready", node_or_nobody: "grower"},
 )
 
 

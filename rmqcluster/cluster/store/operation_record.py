@@ -9,6 +9,7 @@ to hold the lease of that epoch.
 """
 
 from dataclasses import replace
+from typing import Any
 
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core import actions
@@ -75,11 +76,28 @@ def claim_operation(s: Contents, me: Actor, act: actions.ClaimOperation) -> bool
 
 def ready_operation(s: Contents, _: Actor, act: actions.ReadyOperation) -> bool:
     """Mark the operation as ready, which lets its subject boot and join. The deadline stays the same."""
+    return _amend(s, act.operation, ready=True)
+
+
+def claim_growth(s: Contents, me: Actor, act: actions.ClaimGrowth) -> bool:
+    """Make the lease holder the grower of a join, unless another node is."""
+    is_free = s.operation is not None and s.operation.grower in ("", me.node)
+    return is_free and holds_lease(s, me, act.epoch) and _amend(s, act.operation, grower=me.node)
+
+
+def release_growth(s: Contents, _: Actor, act: actions.ReleaseGrowth) -> bool:
+    """Clear the grower of a join, unless it has changed since the actor read the record."""
+    is_unchanged = s.operation is not None and s.operation.grower == act.operation.grower
+    return is_unchanged and _amend(s, act.operation, grower="")
+
+
+def _amend(s: Contents, operation: Operation, **changes: Any) -> bool:
+    """Change fields of the record, if it is still that of `operation`. The deadline stays the same."""
     current = s.operation
     seconds_left = s.seconds_left(s.keys.operation)
-    if current is None or current.id != act.operation.id or seconds_left is None:
+    if current is None or current.id != operation.id or seconds_left is None:
         return False
-    s.put(s.keys.operation, replace(current, ready=True), seconds_left)
+    s.put(s.keys.operation, replace(current, **changes), seconds_left)
     return True
 
 

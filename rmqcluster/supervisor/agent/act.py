@@ -315,6 +315,8 @@ class Executor:
         self._memory.begun(step(act.operation, act.part))
         will_claim = act.part == 1 and not KINDS[act.operation.kind].by_subject
         operation = replace(act.operation, executor=self._identity.me) if will_claim else act.operation
+        if act.part > 1 and KINDS[operation.kind].joins:
+            operation = replace(operation, grower=self._identity.me)
         # The heartbeat restores this record if Redis is emptied while the operation runs.
         self._memory.held = (operation, observation.now + seconds_left)
         self.event("begin", decision.reason, decision.rule, act.epoch, act.operation.id)

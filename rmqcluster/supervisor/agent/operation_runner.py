@@ -17,6 +17,7 @@ from dataclasses import replace
 
 from rmqcluster.cluster.core import operations, placement, repairs, upkeep
 from rmqcluster.cluster.core.actions import (
+    ClaimGrowth,
     ClaimOperation,
     EndOperation,
     ForgetName,
@@ -423,9 +424,19 @@ class OperationRunner:
             self._memory.queues = None
 
     def _grow_for_join(self, act: Perform, observation: Observation) -> str:
-        """Add the replicas of a node that has joined. The rules end the operation once they have caught up."""
+        """Add the replicas of a node that has joined. The rules end the operation once they have caught up.
+
+        The record names this member as the grower first. A rule clears that once the command cannot be running.
+        """
+        if not self._store.apply(ClaimGrowth(act.operation, act.epoch)):
+            raise NotMine("the lease has moved, or another member adds the replicas")
         self._memory.queues = None
-        self._commands.grow()
+        try:
+            self._commands.grow()
+        except CommandFailed as error:
+            if error.timed_out:
+                self._memory.growth_timed_out_at = self._clock.monotonic()
+            raise
         return ""
 
     def _rebalance(self, act: Perform, observation: Observation) -> str:

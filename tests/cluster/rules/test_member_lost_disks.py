@@ -131,6 +131,8 @@ def test_238_ends_a_join_whose_disk_was_lost(disk: Disk) -> None:
     fires(238, observe(disk, store=committed(operation=granted)), act.EndOperation)
     replaced = observe(disk, store=committed(operation=replace(granted, kind=OperationKind.REPLACE)))
     assert decide(MEMBER_RULES, replaced).rule in (240, 250)
+    growing = observe(disk, store=committed(operation=replace(granted, grower=B)))
+    assert decide(MEMBER_RULES, growing).rule in (240, 250)
 
 
 def test_240_holds_a_member_without_its_data() -> None:

@@ -169,19 +169,21 @@ def test_743_a_join_ends_with_the_disk_of_who_was_let_in() -> None:
     assert fires(743, replace(o, missed_since={C: NOW - 20.0}), act.EndOperation)
     for missed in ({C: NOW - 19.0}, {}):  # what it announced may be older than its boot
         assert decide(MONITOR_RULES, replace(o, missed_since=missed)).rule != 743
+    growing = replace(o.store, operation=replace(o.store.operation, grower=B))
+    assert decide(MONITOR_RULES, o.but(store=growing, missed_since={C: NOW - 20.0})).rule != 743
 
 
 @pytest.mark.parametrize("said", [{}, {"disk": DiskKind.DATA, "damage": "a table is damaged"}], ids=["wiped", "held"])
 def test_751_a_replacement_ends_if_the_new_member_loses_its_data_too(said) -> None:
-    def replacing(missed_seconds, ready=True):
+    def replacing(missed_seconds, ready=True, grower=""):
         o = c_wiped(said=said)
-        record = operation(OperationKind.REPLACE, C, executor=B, ready=ready)
+        record = operation(OperationKind.REPLACE, C, executor=B, ready=ready, grower=grower)
         return o.but(
             store=replace(o.store, operation=record, operation_age_seconds=60.0), missed_since={C: NOW - missed_seconds}
         )
 
     assert fires(751, replacing(20.0), act.EndOperation).actions[0].outcome == "failed"
-    for other in (replacing(19.0), replacing(61.0), replacing(20.0, ready=False)):
+    for other in (replacing(19.0), replacing(61.0), replacing(20.0, ready=False), replacing(20.0, grower=B)):
         assert decide(MONITOR_RULES, other).rule != 751
 
 
@@ -300,16 +302,3 @@ def test_755_looks_until_the_join_is_complete(changes: dict[str, Any]) -> None:
 def test_760_pause_stops_acts() -> None:
     """760: an operator asked for no automatic act."""
     fires(760, replace(c_silent(), store=replace(c_silent().store, paused="maintenance")))  # type: ignore[type-var]
-
-
-def test_708_an_unfit_holder_keeps_the_lease_only_while_it_adds_the_replicas_of_a_join():
-    o = c_wiped()
-    joining = replace(o.store, operation=operation(OperationKind.JOIN, C, ready=True), members=frozenset({B}))
-    growing = o.but(store=joining, busy=OperationKind.JOIN)
-
-    fires(708, growing)
-    fires(720, growing.but(store=replace(joining, lease=LEASE_OF_B)))
-    fit = growing.but(store=replace(joining, members=o.store.members))
-    assert decide(MONITOR_RULES, fit).rule > 740, "a fit holder goes on with its other duties"
-    for changes in ({"busy": None}, {"view": replace(o.view, running=frozenset({A}))}, {"stop_asked_at": NOW}):
-        fires(710, growing.but(**changes), act.ReleaseLease)

@@ -5,11 +5,13 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.cluster.core.actions import (
+    ClaimGrowth,
     ClaimOperation,
     EndOperation,
     ForgetName,
     Leave,
     ReadyOperation,
+    ReleaseGrowth,
     ReleaseLease,
     RenewOperation,
     SetMaster,
@@ -381,6 +383,25 @@ def test_ready_is_kept_with_the_deadline(bench: Bench, a: Member, b: Member):
     assert unsince(a) == replace(found, ready=True, since=0.0)
     assert a.store.snapshot().operation_left_seconds == about(30, bench)
     assert not b.store.apply(ReadyOperation(replace(found, id="another")))
+
+
+def test_a_growth_is_claimed_with_the_lease_and_outlasts_it(bench: Bench, a: Member, b: Member, epoch: int):
+    join = started(a, StartOperation(OperationKind.JOIN, b.node, 30.0, BY, b.node))
+    assert not b.store.apply(ClaimGrowth(join, epoch))
+    assert not a.store.apply(ClaimGrowth(replace(join, id="another"), epoch))
+    assert a.store.apply(ClaimGrowth(join, epoch))
+    assert a.store.apply(ClaimGrowth(join, epoch)), "the grower may try again"
+    claimed = b.store.read_operation()
+    assert claimed.grower == a.node
+    assert b.store.snapshot().operation_left_seconds == about(30, bench)
+
+    assert a.store.apply(ReleaseLease("test"))
+    assert b.store.apply(TakeLease(epoch))
+    next_claim = ClaimGrowth(join, b.store.snapshot().epoch)
+    assert not b.store.apply(next_claim)
+    assert a.store.apply(ReleaseGrowth(claimed))
+    assert b.store.apply(next_claim)
+    assert not a.store.apply(ReleaseGrowth(claimed)), "a repeated release leaves the next claim alone"
 
 
 def test_a_renewal_moves_the_deadline_of_that_record_only(bench: Bench, a: Member, epoch: int) -> None:

@@ -554,6 +554,26 @@ def test_a_step_that_fails_is_tried_again() -> None:
     assert "op-1/2" not in r.memory.handled
 
 
+def test_a_joiners_replicas_are_added_only_under_a_claim() -> None:
+    r = rig(OperationKind.REPLACE, C)
+    r.claimable = False
+    r.run(2)
+    assert r.broker.done == []
+
+    r.claimable = True
+    r.run(2)
+    assert r.applied[-1] == act.ClaimGrowth(r.operation, LEASE.epoch)
+    assert r.broker.done == ["grow"]
+
+
+@pytest.mark.parametrize("timed_out", [True, False])
+def test_a_growth_that_times_out_is_remembered(timed_out: bool) -> None:
+    r = rig(OperationKind.REPLACE, C, fails=CommandFailed("it ended badly", timed_out=timed_out))
+    r.run(2)
+    assert r.ends == []
+    assert r.memory.growth_timed_out_at == (r.now if timed_out else None)
+
+
 @dataclass
 class Relocating:
     """Port `Relocating` of a rig; `then` is what happens while replicas move."""
