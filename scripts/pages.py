@@ -14,7 +14,8 @@ HERE = re.compile(r"\]\((?:docs/([\w/-]+\.\w+)|([A-Z]+\.md))")  # from the top; 
 
 
 def on_page_markdown(markdown: str, **_: Any) -> str:
-    return LINK.sub(lambda link: _included(link[1]), markdown).replace("](../README.md#", "](index.md#")
+    page = LINK.sub(lambda link: _included(link[1]), markdown)
+    return page.replace("](../README.md#", "](index.md#").replace("](../CHANGELOG.md", "](changelog.md")
 
 
 def _included(name: str) -> str:
