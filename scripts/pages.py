@@ -11,11 +11,12 @@ from typing import Any
 TOP = Path(__file__).parent.parent
 LINK = re.compile(r"^\[[^\]]+\]\(\.\./([\w./-]+)\)$", re.MULTILINE)
 HERE = re.compile(r"\]\((?:docs/([\w/-]+\.\w+)|([A-Z]+\.md))")  # from the top; SECURITY.md is shown by security.md
+TOP_PAGE = re.compile(r"\]\(\.\./([A-Z]+\.md)")  # from docs/, to such a file
 
 
 def on_page_markdown(markdown: str, **_: Any) -> str:
     page = LINK.sub(lambda link: _included(link[1]), markdown)
-    return page.replace("](../README.md#", "](index.md#").replace("](../CHANGELOG.md", "](changelog.md")
+    return TOP_PAGE.sub(lambda link: f"]({link[1].lower()}", page.replace("](../README.md#", "](index.md#"))
 
 
 def _included(name: str) -> str:
