@@ -3,6 +3,7 @@
 # ruff: noqa: F811 - fixtures
 import io
 import subprocess
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from rmqcluster.base.config.load import load
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.swarm import changes as swarm_changes
+from rmqcluster.cli.swarm import group
 from rmqcluster.cluster.core.model import Marker, Stage
 from rmqcluster.deploy.swarm.deploy import health, reclaim
 from rmqcluster.deploy.swarm.engine import containers, volume_files
@@ -208,3 +210,12 @@ def test_volumes_of_another_size_are_not_reclaimed(swarm, run, monkeypatch):
     before = Path(".env").read_text()
     assert "Set RMQCLUSTER_SIZE=5" in run("up", "--reclaim-volumes", "--yes")[2]
     assert (swarm.changes, Path(".env").read_text()) == ([], before)
+
+
+def test_render_shows_the_ports_of_a_larger_stack_before_it_is_scaled(running, run, monkeypatch):
+    monkeypatch.setattr(group, "place", lambda _: nullcontext(running))
+
+    ports_of_three = run("render")[1].count('"published"')
+
+    assert run("render", RMQCLUSTER_SIZE="5")[1].count('"published"') == ports_of_three + 2
+    assert running.changes == []
