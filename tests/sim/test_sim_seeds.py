@@ -79,6 +79,13 @@ def test_nothing_else_begins_while_a_joiners_replicas_may_still_be_added(seed: i
     assert any(all(words in line for words in scene) for line in result.lines), result
 
 
+def test_an_old_copy_that_boots_alone_beside_a_restored_redis_is_recognised_when_its_peers_return() -> None:
+    result = run_seed(4101837, tracing=True)
+
+    assert not result.failure, result
+    assert any("n1#5" in line and "OLD DISK" in line for line in result.lines), result
+
+
 def test_no_member_steps_aside_beside_one_that_has_just_started_on_a_stalling_host() -> None:
     result = run_seed(3901333, tracing=True)
 

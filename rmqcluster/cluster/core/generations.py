@@ -171,6 +171,9 @@ def at_boot(o: Observation, new_disk: bool) -> int | None:
     A disk that is known to be current counts up by one, and so does a `new_disk` whose node name nobody remembers. Any
     other `new_disk` starts far above every generation that its name has had in any cluster, because it may join the
     cluster that remembers that name. A disk that was restored together with all others makes the same jump.
+
+    Redis alone does not show that a disk is current, unless there is no other member. It may have been restored too,
+    and the copy would then repeat a generation that its original has had.
     """
     generation = o.disk.generation
     highest = newest(o, o.me)
@@ -178,7 +181,8 @@ def at_boot(o: Observation, new_disk: bool) -> int | None:
         in_any_cluster = [count for _, report in reports(o) for name, count in report.generations if name == o.me]
         highest = max([*in_any_cluster, *([] if highest is None else [highest])], default=None)
     if generation is not None and highest is not None and generation >= highest:
-        return generation + 1
+        is_witnessed = bool(remembered(o, o.me).keys() - {o.me}) or _members(o) == 1
+        return generation + 1 if is_witnessed or new_disk else None
     if new_disk:
         return (generation or 0) + 1 if highest is None else highest + NEW_DISK_STEP
     return highest + NEW_DISK_STEP if highest is not None and all_restored(o) else None

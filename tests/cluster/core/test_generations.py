@@ -116,7 +116,12 @@ def test_an_old_copy_of_a_joiner_proves_no_commit() -> None:
 
 AT_BOOT = {
     "compared": (seen(9, booting(B, 3, (A, 9))), False, 10),
-    "compared with Redis": (seen(9, hints={A: 7}), False, 10),
+    "compared only with Redis, which may be as old": (seen(9, hints={A: 9}), False, None),
+    "the only member, compared with Redis": (
+        seen(9, hints={A: 7}).but(disk=Disk(True, Marker(ID, Stage.MEMBER, 1, members=(A,)), 1, 9)),
+        False,
+        10,
+    ),
     "nobody was heard": (seen(9), False, None),
     "no counter": (seen(None, booting(B, 3, (A, 9))), False, None),
     "behind Redis": (seen(8, hints={A: 9}), False, None),
