@@ -182,7 +182,13 @@ def test_a_field_of_the_wrong_kind_spoils_the_operation(name: str, value: object
         read_operation(**{**fields_of(OPERATION), name: value})
 
 
-@pytest.mark.parametrize("name", [n for n in asdict(OPERATION) if n not in ("target", "ready", "lost")])
+def test_an_operation_of_an_earlier_release_has_no_grower():
+    fields = fields_of(OPERATION)
+    del fields["grower"]
+    assert f.operation(fields).grower == ""
+
+
+@pytest.mark.parametrize("name", [n for n in asdict(OPERATION) if n not in ("target", "ready", "lost", "grower")])
 def test_a_missing_field_spoils_the_operation(name: str):
     """Above all no consent is made up."""
     fields = fields_of(OPERATION)
