@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
+from rmqcluster.cluster.core.actions import StartOperation
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import CommandFailed
 from tests.sim.commands import SimCommands
@@ -200,3 +201,19 @@ def test_pause_stops_what_happens_by_itself() -> None:
 
 def test_forgotten_while_down_waits_for_a_rejoin() -> None:
     forgotten_while_down_waits_for_a_rejoin()
+
+
+@pytest.mark.parametrize(("why", "seconds"), [("uneven leaders", 15.0), ("", 75.0)], ids=["monitor", "operator"])
+def test_a_request_that_no_member_can_begin_is_withdrawn(why: str, seconds: float) -> None:
+    """All members die before one has claimed the request. Its record would keep `recover` out until its deadline."""
+    world = running_cluster()
+    survivor = follower(world)
+    acts_before = dict(world.checker.acts.counts)
+    for process in world.processes.values():
+        process.kill()
+    request = StartOperation(OperationKind.REBALANCE, "", 300.0, "somebody", "", why=why)
+    assert world.operator._store.apply(request)
+    world.start(survivor)
+
+    run_until(world, lambda: world.state.operation is None, seconds)
+    assert world.checker.acts.counts == acts_before

@@ -20,7 +20,7 @@ from rmqcluster.cluster.core.actions import (
     TakeLease,
 )
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
-from rmqcluster.cluster.core.operations import KINDS, LATE, By, OperationKind, in_words, is_repair
+from rmqcluster.cluster.core.operations import KINDS, LATE, By, OperationKind, in_words, is_automatic, is_repair
 from rmqcluster.cluster.core.queues.helpers import helpers
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
@@ -40,6 +40,7 @@ from rmqcluster.cluster.rules.shared import (
 )
 
 HANG_SECONDS = 60.0  # how long an executor must be missing before its operation is ended
+UNCLAIMED_SECONDS = 60.0  # how long an operator's request waits for a member to take the lease and begin it
 UNFINISHED_SECONDS = 10.0  # between inspections while a conversion is unfinished
 # How many roll calls in a row are waited for. Anybody who can write to Redis could start one after another.
 ROLL_CALLS_MAX = 2
@@ -126,6 +127,17 @@ def operation_abandoned(o: Observation) -> bool:
     if operation is None or KINDS[operation.kind].by_subject or operation.ready or operation.executor != o.me:
         return False
     return o.busy is None and operation.id not in o.handled and not upkeep.holds_lease(o)
+
+
+def request_is_stranded(o: Observation) -> bool:
+    """Tell whether the current operation waits for a lease holder to begin it, and no member holds the lease.
+
+    The lease holder's own request counts at once, because the next holder repeats it if it is still needed.
+    """
+    operation = evidence.operation(o)
+    if operation is None or KINDS[operation.kind].by_subject or operation.executor != "" or not lease_free(o):
+        return False
+    return is_automatic(operation) or store(o).operation_age_seconds >= UNCLAIMED_SECONDS
 
 
 def executor_is_gone(o: Observation) -> bool:
@@ -337,6 +349,12 @@ def end_abandoned(o: Observation) -> Outcome:
     return Outcome((EndOperation(under_way(o), "failed", text),), text)
 
 
+def refuse_stranded(o: Observation) -> Outcome:
+    """Refuse a request that no member has begun."""
+    text = "no member holds the lease, so it was not begun. If it is still wanted, repeat it once a majority serves"
+    return Outcome((EndOperation(under_way(o), "refused", text),), text)
+
+
 def refuse_late(o: Observation) -> Outcome:
     """Refuse an operation that may have been carried out already."""
     return Outcome((EndOperation(under_way(o), "refused", LATE, code=Code.LATE),), LATE)
@@ -416,6 +434,7 @@ RULES = (
     Rule(708, (own_growth_is_over,), release_growth, "a join stays open only while its growth may be running"),
     *section(cannot_act,
         Rule(710, (lease_is_mine,), release, "only a member whose broker sees a majority holds the lease"),
+        Rule(715, (request_is_stranded,), refuse_stranded, "its record would keep `recover` and `accept` waiting"),
         Rule(720, (), idle, "this member cannot act for the cluster"),
     ),
     Rule(730, (lease_of_another,), idle, "another member holds the lease"),

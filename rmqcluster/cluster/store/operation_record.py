@@ -111,9 +111,14 @@ def renew_operation(s: Contents, _: Actor, act: actions.RenewOperation) -> bool:
 
 
 def end_operation(s: Contents, me: Actor, act: actions.EndOperation | actions.SetMaster) -> bool:
-    """Delete the record and add its outcome to the history, if it is still the record of this operation."""
+    """Delete the record and add its outcome to the history, if it is still the record of this operation.
+
+    It stays if another node has claimed it since the actor read it, because that node's command may be running.
+    """
     current = s.operation
     if current is None or act.operation is None or current.id != act.operation.id:
+        return False
+    if current.executor not in (act.operation.executor, me.node, ""):
         return False
     s.drop(s.keys.operation)
     note_write(s, me)

@@ -59,6 +59,39 @@ def test_710_needs_a_registered_majority() -> None:
     fires(710, holder(members=frozenset({A}), heartbeats={A: 10.0}), act.ReleaseLease)
 
 
+def stranded(record: Operation, age_seconds: float = 0.0, **store: Any) -> Observation:
+    """A member without a majority reads this record, and nobody holds the lease."""
+    return holder(SEES_NOBODY, **{"lease": None, "operation": record, "operation_age_seconds": age_seconds, **store})
+
+
+@pytest.mark.parametrize("kind", [OperationKind.REBALANCE, OperationKind.GROW, OperationKind.REPLACE])
+def test_715_refuses_the_request_of_a_former_holder(kind: OperationKind) -> None:
+    """715: only while nobody has claimed it, and nobody holds the lease."""
+    request = operation(kind, C, why="it was due")
+
+    assert fires(715, stranded(request), act.EndOperation).actions[0].outcome == "refused"
+    fires(720, stranded(request, lease=LEASE_OF_B))
+    fires(720, stranded(replace(request, executor=B), 90.0))
+
+
+def test_715_gives_an_operators_request_a_minute() -> None:
+    """715: the lease may only be moving, and nobody would repeat the request."""
+    request = operation(OperationKind.FORGET, C)
+
+    fires(720, stranded(request, 59.0))
+    fires(715, stranded(request, 60.0), act.EndOperation)
+
+
+def test_715_leaves_alone_what_needs_no_lease() -> None:
+    """715: a conversion names no executor either, but its command is at work."""
+    fires(720, stranded(operation(OperationKind.CONVERT, "", why="/fog"), 90.0))
+
+
+def test_715_is_not_for_a_member_that_can_take_the_lease() -> None:
+    """715: such a member carries the request out instead."""
+    fires(740, holder(lease=None, operation=operation(OperationKind.GROW, "", why="it was due")), act.TakeLease)
+
+
 def test_720_is_no_monitor() -> None:
     """720: who cannot act and holds nothing does nothing."""
     fires(720, serving(view=None))

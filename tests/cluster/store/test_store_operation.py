@@ -182,6 +182,16 @@ def test_an_operation_is_ended_by_its_id_alone(a: Member, b: Member):
     assert not b.store.apply(EndOperation(found, "failed", "why"))
 
 
+def test_an_end_decided_before_another_members_claim_is_refused(epoch: int, a: Member, b: Member):
+    """The claimant's command may be running. The claimant itself ends the record by the reading that it claimed."""
+    unclaimed = started(b)
+    assert a.store.apply(ClaimOperation(unclaimed, epoch))
+
+    assert not b.store.apply(EndOperation(unclaimed, "refused", "nobody has begun it"))
+    assert a.store.read_operation() == replace(unclaimed, executor=a.node)
+    assert a.store.apply(EndOperation(unclaimed, "done", ""))
+
+
 def test_ending_touches_nothing_else(epoch: int, a: Member, b: Member):
     """Members, lease and heartbeats are none of its business."""
     before = a.store.snapshot()
