@@ -324,6 +324,14 @@ class Checker:
         """Is its name listed by the cluster that serves, from a join that was killed before it had a disk?"""
         return any(c.stamp and c.members.get(node, self) is None for c in self.world.clusters)
 
+    def _waits_for_held_member(self, node: str) -> bool:
+        """Are so many members justly held that the others would be no majority once they listed this node too?"""
+        members = next((set(cluster.members) for cluster in self.world.clusters if cluster.stamp), {node})
+        if node in members:
+            return False
+        held = {member for member in members if self._justly_held(member)}
+        return bool(held) and 2 * len(members - held) <= len(members) + 1
+
     def _justly_held(self, node: str) -> bool:
         """Only who really lost a member's disk may stay held, and must say so.
 
@@ -338,6 +346,8 @@ class Checker:
             return said.observation.disk.kind is DiskKind.UNCOMMITTED
         if held is None or self.world.operator.helps:
             return held is not None and node in self.world.twinned
+        if rule == 444:
+            return self._waits_for_held_member(node)
         if rule == 276:
             return disk.was_rebuilt or not disk.has_room
         if rule in (239, 240, 250, 255):

@@ -278,6 +278,21 @@ def test_all_disks_are_blank(heal):
     assert heal(world, {"restart it": lambda: restart(world, *world.names)})[0] == "clear --identity"
 
 
+@ends(HoldKind.BLANK_DISK)
+def test_all_data_is_gone_but_one_volume_has_kept_its_marker(heal):
+    world = running_cluster()
+    lose_disk(world, N1)
+    lose_disk(world, N2)
+    world.processes[N3].kill()
+    world.wipe(N3, broker_only=True)
+    world.start_later(N3, 3.0)
+    world.clusters[0].stamp = ""  # it is gone, so another one may have clients
+    world.clusters[0].served = False
+    by_hand = {"a new volume too": lambda: lose_disk(world, N3), "restart it": lambda: restart(world, *world.names)}
+
+    assert heal(world, by_hand)[:2] == ["a new volume too", "clear --identity"]
+
+
 # Old copies
 
 

@@ -34,6 +34,8 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (3600563, ("n1#", "[601]")),
         (3901196, ("n3#", "[442]")),
         (3901656, ("n1#", "[255]")),
+        (4300675, ("n4#", "[444]")),
+        (4300822, ("n1#", "[467]")),
     ],
     ids=[
         "a joiner restarts with the data of an abandoned founding",
@@ -46,6 +48,8 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a paused broker and a broken-off join wait for each other",
         "queues still list a forgotten node that holds an abandoned founding",
         "a twin has joined under the name of a node that holds an abandoned founding",
+        "a fourth member waits for one that is held",
+        "the only volume that is left has lost its data",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

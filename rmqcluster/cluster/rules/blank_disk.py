@@ -13,7 +13,7 @@ from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import AbandonClaim, ClaimFounding, ExitProcess, StartBroker
 from rmqcluster.cluster.core.evidence import claim_is_mine
-from rmqcluster.cluster.core.model import Observation, Purpose
+from rmqcluster.cluster.core.model import DiskKind, Observation, Purpose
 from rmqcluster.cluster.core.remarks import Code, HoldKind
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.founding import hold_spoiled, spoiled_again
@@ -85,6 +85,12 @@ def only_damaged_data_present(o: Observation) -> bool:
     """Tell whether some nodes have data, and all of those are held because it is damaged."""
     with_data = [peer for peer in evidence.others(o).values() if peer.has_identity]
     return bool(with_data) and all(peer.damage and peer.held for peer in with_data)
+
+
+def no_sound_data_present(o: Observation) -> bool:
+    """Tell whether some disks belong to a cluster, and all are held because their data is lost, old or damaged."""
+    peers = [peer for peer in evidence.others(o).values() if peer.has_identity]
+    return bool(peers) and all(peer.held and (peer.disk is DiskKind.AMNESIC or peer.damage) for peer in peers)
 
 
 def claim_already_used(o: Observation) -> bool:
@@ -216,6 +222,21 @@ def hold_for_damaged(o: Observation) -> Outcome:
     )
 
 
+def hold_without_sound_data(o: Observation) -> Outcome:
+    """Hold this node, because no member that is present can boot by itself."""
+    nodes = evidence.identities(o)
+    holds = [evidence.others(o)[node].held for node in nodes]
+    names = ", ".join(nodes)
+    last_resort = f"if there is none, follow the advice for {names}"
+    if all(hold and hold.kind is HoldKind.BLANK_DISK for hold in holds):
+        last_resort = f"only if all data is gone for good, give {names} a new volume too, to start again empty"
+    return holding(
+        f"BLANK DISK, and nobody to join: the data on {names} is lost or cannot be used as it is.",
+        steps("start a member that has a sound disk", last_resort),
+        HoldKind.BLANK_DISK,
+    )
+
+
 def exit_without_master(o: Observation) -> Outcome:
     text = (
         f"no proven master for {o.policy.master_wait_seconds:g} s and the disk is blank: {missing_for_founding(o)}; "
@@ -278,6 +299,7 @@ RULES = section(broker_down,
     Rule(460, (cluster_exists, only_blank_disks_present), hold_all_blank,
          "founding again would create a second cluster under one prefix"),
     Rule(465, (only_damaged_data_present,), hold_for_damaged, "no master appears until the operator decides"),
+    Rule(467, (no_sound_data_present,), hold_without_sound_data, "a member without its data never becomes master"),
     Rule(470, (cluster_exists, master_wait_over), exit_without_master, "every wait has a timeout"),
     Rule(480, (cluster_exists,), wait_for_master, "one prefix, one cluster"),
     Rule(482, (spoiled_again,), hold_spoiled, "a third founding would fail like the two before"),

@@ -301,3 +301,22 @@ def test_465_is_held_if_the_only_data_is_damaged_and_awaits_the_operator():
     assert B in str(fires(465, observe(store=stored(damaged))).held)
     fires(480, observe(store=stored(replace(damaged, held=None))))
     fires(480, observe(store=stored(damaged, replace(sound, node=C))))
+
+
+@pytest.mark.parametrize(
+    ("kind", "advice"), [(HoldKind.BLANK_DISK, f"give {B} a new volume"), (HoldKind.OLD_COPY, f"the advice for {B}")]
+)
+def test_467_is_held_if_the_only_members_have_lost_their_data(kind, advice):
+    lost = says(B, disk=DiskKind.AMNESIC, cluster_id=ID, held=Hold("its data is gone", "mount it", kind))
+
+    assert advice in fires(467, observe(store=stored(lost))).held.do
+    fires(480, observe(store=stored(replace(lost, held=None))))
+    fires(480, observe(store=stored(lost, says(C, disk=DiskKind.DATA, cluster_id=ID))))
+
+
+def test_467_does_not_advise_a_new_volume_beside_damaged_data():
+    lost = says(B, disk=DiskKind.AMNESIC, cluster_id=ID, held=Hold("it is gone", "mount it", HoldKind.BLANK_DISK))
+    hold = Hold("DAMAGED FILES", "accept them", HoldKind.DAMAGED)
+    damaged = says(C, disk=DiskKind.DATA, cluster_id=ID, damage="a log is too short", held=hold)
+
+    assert "new volume" not in fires(467, observe(store=stored(lost, damaged))).held.do
