@@ -113,12 +113,23 @@ class SimCommands:
         is_forced = is_aside(self._process)  # that needs no Redis, so it has no record
         if not is_forced:
             self._world.checker.acts.performs(self._process, "prepare_stop", self._process.node)
-        with self._act("prepare_stop", self._process.node, is_forced):
+        with self._act("prepare_stop", self._process.node, is_forced) as act:
             takes = self._world.random.uniform(0.1, 1.5)
+            self._world.kernel.after(takes, lambda: self._hand_over_unheard(act))
             self._process.block(min(takes, seconds))
             if takes > seconds:
                 raise CommandFailed("leaders did not move in time (simulated)", timed_out=True)
+            if act in self._world.checker.acts.under_way:
+                self._move_leaders()
+
+    def _hand_over_unheard(self, act: "Act") -> None:
+        """The broker moves its leaders, so it finishes that even while its supervisor is frozen."""
+        process = self._process
+        acts = self._world.checker.acts
+        only_supervisor_is_frozen = process.broker.paused_until <= self._world.kernel.now < process.paused_until
+        if only_supervisor_is_frozen and process.broker.serves and act in acts.under_way:
             self._move_leaders()
+            acts.end(act)
 
     def load_tables(self, missed: Mapping[str, frozenset[str] | None]) -> str:
         self._process.step("commands.load_tables")
@@ -171,10 +182,10 @@ class SimCommands:
 
     # ---- how they run ----
     @contextmanager
-    def _act(self, kind: str, subject: str, is_forced: bool = False) -> Iterator[None]:
+    def _act(self, kind: str, subject: str, is_forced: bool = False) -> Iterator["Act"]:
         act, run = self._world.checker.acts.begin(self._process, kind, subject, is_forced), self._process.broker.run
         try:
-            yield
+            yield act
         except CommandFailed as error:
             if error.timed_out and kind != "prepare_stop":
                 self._world.kernel.after(self._world.random.uniform(1.0, 20.0), lambda: self._ends_late(act, run))

@@ -142,6 +142,18 @@ def test_two_damaged_members_are_rebuilt_from_the_sound_one(heal, version, is_su
     assert world.checker.acts.aside == [N2, N3]
 
 
+@pytest.mark.ci
+def test_blank_nodes_are_held_if_the_only_disk_that_is_left_is_damaged():
+    world = running_cluster(version="4.3.6")
+    lose_disk(world, N1)
+    lose_disk(world, N2)
+    damage(world, {N3: ["q0"]})
+    run(world, world.policy.master_wait_seconds + NOTICE_SECONDS)
+
+    assert [world.processes[node].agent.snapshot.decision.rule for node in (N1, N2)] == [465, 465]
+    assert world.checker.unsaid() == ""
+
+
 @ends(HoldKind.DAMAGED)
 def test_if_all_have_lost_their_logs_one_is_accepted_and_the_others_are_rebuilt(heal):
     world = running_cluster(version="4.3.6")

@@ -211,7 +211,7 @@ def test_a_request_that_no_member_can_begin_is_withdrawn(why: str, seconds: floa
     acts_before = dict(world.checker.acts.counts)
     for process in world.processes.values():
         process.kill()
-    request = StartOperation(OperationKind.REBALANCE, "", 300.0, "somebody", "", why=why)
+    request = StartOperation(OperationKind.REBALANCE, "", 300.0, "a test", "", why=why)
     assert world.operator._store.apply(request)
     world.start(survivor)
 

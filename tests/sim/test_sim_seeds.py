@@ -30,12 +30,12 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (2711010, ("n3#1", "member [530]")),
         (2801495, ("n3#1", "[751]")),
         (2806318, ("n3#4", "[444]")),
-        (3100843, ("n2#6", "[465]")),
         (3600563, ("n1#", "[601]")),
         (3901196, ("n3#", "[442]")),
         (3901656, ("n1#", "[255]")),
         (4300675, ("n4#", "[444]")),
         (4300822, ("n1#", "[467]")),
+        (4400171, ("n1#1", "ends prepare_stop")),
     ],
     ids=[
         "a joiner restarts with the data of an abandoned founding",
@@ -44,12 +44,12 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a founder announces a list from before the join",
         "a member is damaged before its replacement has ended",
         "a fourth member would join while one of three is down",
-        "the only disk that is left is damaged",
         "a paused broker and a broken-off join wait for each other",
         "queues still list a forgotten node that holds an abandoned founding",
         "a twin has joined under the name of a node that holds an abandoned founding",
         "a fourth member waits for one that is held",
         "the only volume that is left has lost its data",
+        "a supervisor is frozen past the deadline of its stop",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
