@@ -162,6 +162,7 @@ class QueueReport:
     repair_tries: Mapping[tuple[str, str], tuple[float, ...]] | None = field(default_factory=dict)
     stranded: tuple[StrandedQueues, ...] = ()  # the temporary queues that lost members have left behind
     accepted_damage: frozenset[str] = frozenset()  # members that the operator has booted with damaged files
+    copied_at: float = 0.0  # when an inspection last found that a replica was added, or that a copy had advanced
 
 
 @dataclass(frozen=True, slots=True)
