@@ -131,6 +131,19 @@ class MemberDisk:
 
 
 @dataclass(frozen=True, slots=True)
+class CopyProgress:
+    """How far one member is with the replicas that are being copied to it.
+
+    The sizes include the queues that wait for their turn, and those that were finished since the member began to
+    receive. They are estimates, and either may fall when a queue is worked off or a copy starts again.
+    """
+
+    copied_bytes: int
+    total_bytes: int
+    queues_left: int = 1  # how many queues and streams are being copied, or wait for their turn
+
+
+@dataclass(frozen=True, slots=True)
 class QueueReport:
     """The result of one queue inspection.
 
@@ -163,6 +176,7 @@ class QueueReport:
     stranded: tuple[StrandedQueues, ...] = ()  # the temporary queues that lost members have left behind
     accepted_damage: frozenset[str] = frozenset()  # members that the operator has booted with damaged files
     copied_at: float = 0.0  # when an inspection last found that a replica was added, or that a copy had advanced
+    copies: Mapping[str, CopyProgress] = field(default_factory=dict)  # by receiving member, until it has everything
 
 
 @dataclass(frozen=True, slots=True)
