@@ -58,7 +58,7 @@ class Policy:
 
     @property
     def slow_boot_seconds(self) -> float:
-        """How long a first boot may take while it makes progress."""
+        """How long a founding may take while it makes progress."""
         return 3 * self.master_wait_seconds
 
     @property

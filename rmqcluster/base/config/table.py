@@ -82,8 +82,8 @@ TTL = _policy.shown("RMQCLUSTER_TTL_SECONDS", "3", parse.seconds(0.3, 86400), se
 REDIS_WAIT = _policy.shown("RMQCLUSTER_REDIS_WAIT_SECONDS", "120", parse.seconds(0, 86400), services=MEMBERS)
 """how long a blank node waits for Redis before it exits with the reason"""
 MASTER_WAIT = _policy.shown("RMQCLUSTER_MASTER_WAIT_SECONDS", "180", parse.seconds(0, 86400), services=MEMBERS)
-"""how long a blank node waits for a master to join before it exits with the reason; a first boot that makes
-progress may take three times as long"""
+"""how long a blank node waits for a master to join before it exits with the reason, and how long its first boot may
+make no progress; a founding may take three times as long in all"""
 SETTLE = _policy.shown("RMQCLUSTER_SETTLE_SECONDS", "10", parse.seconds(0, 86400), services=MEMBERS)
 """how long the cluster must be stable before queue leaders are rebalanced, and before accounts are created while a
 member is missing"""

@@ -1,20 +1,48 @@
-"""Tells a slow boot from a stuck one by the broker's output: a stuck broker is silent, or repeats itself."""
+"""Tells a slow boot from a stuck one, and how far it has come.
 
+A boot advances when the broker logs a new kind of line, recovers another vhost or queue, or works through its files,
+which it does in silence while it rebuilds an index. Each kind of evidence is finite, so a broker that repeats itself
+stops advancing.
+"""
+
+import math
 import re
 
+from rmqcluster.broker.node.boot_evidence import BootEvidence, StoredData
+from rmqcluster.cluster.core.progress import BOOT, Estimator, Progress, whole_steps
+
 KINDS_MAX = 2000  # after this many kinds of lines, further ones no longer count as progress
+QUICK_SECONDS = 20.0  # a shorter boot is neither measured nor shown
+SAMPLE_SECONDS = 5.0
+IO_RATE_MIN = 128 * 1024  # bytes per second; a broker that only waits stays far below this
+# Reading and writing count up to this multiple of the data, plus an allowance for code and a joiner's metadata.
+IO_PASSES_MAX = 4
+IO_ALLOWANCE_BYTES = 1024**3
 _WORD_WITH_DIGIT = re.compile(r"[0-9]")  # such as times, process ids and counts of attempts
+_VHOST_BEGUN = re.compile(r"Making sure data directory '(.+?)' for vhost ")
+_QUEUES_RECOVERED = re.compile(r"Recovering ([0-9]{1,9}) queues of type (\w+) took")
+_QUEUE_REPAIRED = re.compile(r"Queue (.+) dropped \S+ persistent messages and \S+ transient messages after unclean")
+_CLASSIC = "rabbit_classic_queue"
 
 
 class BootProgress:
-    """Tracks one boot. `at` is the time at which the broker last wrote a new kind of line.
+    """Tracks one boot, which began at `started_at`. `at` is the time at which it last advanced.
 
     Two lines are of the same kind if they differ only in words that contain a digit.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, started_at: float = 0.0, evidence: BootEvidence | None = None) -> None:
         self.at = 0.0
+        self._started_at = started_at
+        self._evidence = evidence
         self._kinds: set[int] = set()
+        self._vhost = ""  # the directory of the vhost that is being recovered
+        self._recovered: dict[str, dict[str, int]] = {}  # the number of queues, by vhost and type
+        self._repaired: set[int] = set()  # the classic queues whose index was checked after an unclean stop
+        self._sampled_at = started_at
+        self._io_bytes: int | None = None
+        self._estimator = Estimator()
+        self._report: Progress | None = None
 
     def hear(self, line: str, now: float) -> None:
         """Note a line that the broker wrote at the time `now`."""
@@ -22,3 +50,54 @@ class BootProgress:
         if kind not in self._kinds and len(self._kinds) < KINDS_MAX:
             self._kinds.add(kind)
             self.at = now
+        if self._count_recovery(line):
+            self.at = now
+
+    def measure(self, node: str, now: float) -> Progress | None:
+        """Take a sample if one is due, and return the latest result. That is None until the boot has taken long."""
+        is_due = now - self._started_at >= QUICK_SECONDS and now - self._sampled_at >= SAMPLE_SECONDS
+        if self._evidence is None or not is_due:
+            return self._report
+        stored = self._evidence.stored()
+        self._follow_io(self._evidence.io_bytes(), stored, now)
+        self._sampled_at = now
+        done = sum(sum(by_type.values()) for by_type in self._recovered.values())
+        total = max(done, stored.queues) if stored is not None and stored.queues else None
+        if total is not None:
+            self._estimator = self._estimator.plus(now, total - done)
+        advanced_at = max(self.at, self._started_at)
+        self._report = Progress(
+            node,
+            BOOT,
+            done,
+            total,
+            self._estimator.seconds_left(now),
+            worked_seconds=math.ceil(advanced_at - self._started_at),
+            idle_seconds=whole_steps(now - advanced_at),
+        )
+        return self._report
+
+    def _follow_io(self, io_bytes: int | None, stored: StoredData | None, now: float) -> None:
+        """Note an advance if the broker has been busy with its files since the last sample."""
+        if io_bytes is not None and self._io_bytes is not None:
+            is_busy = io_bytes - self._io_bytes >= IO_RATE_MIN * (now - self._sampled_at)
+            if is_busy and io_bytes <= IO_ALLOWANCE_BYTES + IO_PASSES_MAX * (stored.size_bytes if stored else 0):
+                self.at = now
+        self._io_bytes = io_bytes
+
+    def _count_recovery(self, line: str) -> bool:
+        """Count the vhost or the queues that a line reports, and tell whether they are new."""
+        if match := _VHOST_BEGUN.search(line):
+            self._vhost = match[1]
+            is_new = self._vhost not in self._recovered
+            self._recovered.setdefault(self._vhost, {})
+            return is_new
+        by_type = self._recovered.setdefault(self._vhost, {})
+        if (match := _QUEUES_RECOVERED.search(line)) and int(match[1]) > by_type.get(match[2], 0):
+            by_type[match[2]] = int(match[1])
+            return True
+        if (match := _QUEUE_REPAIRED.search(line)) and hash(match[1]) not in self._repaired:
+            self._repaired.add(hash(match[1]))
+            by_type[_CLASSIC] = by_type.get(_CLASSIC, 0) + 1
+            return True
+        return False

@@ -114,6 +114,7 @@ def announcement(
         seen_cluster_id=None if o.disk.kind is DiskKind.DATA else o.seen_cluster_id,
         links=limping.findings(o),
         reaches=o.links.reports[o.me].reaches if o.me in o.links.reports else None,
+        progress=() if o.broker.boot is None else (o.broker.boot,),
     )
 
 
@@ -415,6 +416,8 @@ def stall(o: Observation, decision: Decision) -> str:
         return ""
     if o.broker.phase is BrokerPhase.DOWN and evidence.operation(o) is not None:
         return ""  # It is waiting for its turn, which will come, because every operation has a deadline.
+    if o.broker.boot is not None and o.broker.boot.total and not o.broker.boot.is_stalled:
+        return ""  # It is recovering its queues, and the status shows how far it has come.
     returned_at = o.started_at if o.aside is None else o.aside.ended_at or o.now
     is_long = o.waited(max(returned_at, o.broker.since), STALLED_SECONDS)
     symptom = "not registered" if o.broker.phase is BrokerPhase.READY else "not ready after more than a minute"

@@ -25,7 +25,6 @@ from rmqcluster.cluster.rules.shared import (
     holding,
     makes_progress,
     target_known,
-    too_slow,
     unproven_for_long,
 )
 from rmqcluster.errors import ExitCode
@@ -73,8 +72,8 @@ def target_moved(o: Observation) -> bool:
 
 
 def join_overdue(o: Observation) -> bool:
-    """Tell whether the boot has taken too long. One that makes progress may go on up to the limit for a slow boot."""
-    return o.broker.purpose is Purpose.JOIN and unproven_for_long(o) and (too_slow(o) or not makes_progress(o))
+    """Tell whether the boot has taken too long. One that advances may go on, since a cluster can be of any size."""
+    return o.broker.purpose is Purpose.JOIN and unproven_for_long(o) and not makes_progress(o)
 
 
 def join_failed_lately(o: Observation) -> bool:
@@ -108,10 +107,7 @@ def kill_and_retarget(o: Observation) -> Outcome:
 
 def exit_join_overdue(o: Observation) -> Outcome:
     """Kill the broker and exit, with advice that depends on how far the join got."""
-    if makes_progress(o):
-        advice = "it was still making progress: give it more processor time, or raise RMQCLUSTER_MASTER_WAIT_SECONDS"
-    else:
-        advice = "the members list it, so see its log" if evidence.listed_by(o) else "check names, network and cookie"
+    advice = "the members list it, so see its log" if evidence.listed_by(o) else "check names, network and cookie"
     text = (
         f"the broker did not join {o.broker.target} within {o.now - o.broker.since:.0f} s"
         f"{'; it reports: ' + o.broker.waits_for if o.broker.waits_for else ''}; {advice}"

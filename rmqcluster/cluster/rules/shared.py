@@ -133,7 +133,7 @@ def join_would_cost_majority(o: Observation) -> bool:
 
 
 def makes_progress(o: Observation) -> bool:
-    """Tell whether the starting broker has lately logged a new kind of line."""
+    """Tell whether the broker's boot has advanced lately."""
     has_advanced = o.broker.progressed_at > o.broker.since
     return has_advanced and not o.waited(o.broker.progressed_at, o.policy.master_wait_seconds)
 

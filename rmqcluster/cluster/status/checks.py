@@ -14,6 +14,7 @@ from rmqcluster.cluster.core.differences import differences
 from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.links import REDIS
 from rmqcluster.cluster.core.model import Announcement, DiskKind
+from rmqcluster.cluster.core.progress import COPY
 from rmqcluster.cluster.core.records import FROZEN, REPLACING
 from rmqcluster.cluster.status import expiry
 from rmqcluster.cluster.status.causes import FREE_SPACE, SEE_LOG, fix_of
@@ -135,9 +136,13 @@ def store_trouble(picture: Picture) -> str:
 
 
 def alarm(picture: Picture) -> Iterator[Note]:
-    """Report each disk or memory alarm of a broker."""
+    """Report each disk or memory alarm of a broker. Consumers are not blamed while that member receives replicas."""
+    receiving = {work.node for work in picture.progress if work.kind == COPY and not work.is_stalled}
     for alarm_text in picture.alarms:
         kind, _, node = alarm_text.partition(" ")
+        if node in receiving:
+            yield _alarm_during_copy(picture, kind, node)
+            continue
         remedy = "free space on" if kind == "disk" else "give more memory to"
         make_room = f"or {remedy} {node}. Restarting brokers frees nothing"
         if kind == "memory" and picture.hosting is Hosting.SWARM:
@@ -147,6 +152,17 @@ def alarm(picture: Picture) -> Iterator[Note]:
             "nothing happens by itself: no restart, failover or rebalance while the alarm lasts",
             steps(Advice("start the consumers of the longest queues, which this shows: ", Command("top")), make_room),
         )
+
+
+def _alarm_during_copy(picture: Picture, kind: str, node: str) -> Note:
+    """Return the note for an alarm of a member to which a copy is advancing."""
+    reason = f"{kind} alarm on {node}{picture.place(node)}, while replicas are copied to it"
+    if kind == "disk":
+        return Note(reason, f"the copy to {node} takes more space as it continues", f"free space on {node}")
+    advice = f"if the alarm lasts or returns, give more memory to {node}"
+    if picture.hosting is Hosting.SWARM:
+        advice = Advice("if the alarm lasts or returns, raise BROKER_MEMORY in .env, and apply that: ", UP)
+    return Note(reason, f"{node} frees memory as it writes the copied messages to disk", advice)
 
 
 def troubled(picture: Picture) -> Iterator[Note]:

@@ -17,6 +17,7 @@ from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.overlay import Overlay
+from rmqcluster.cluster.core.progress import Progress
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.core.records import STOPPING, Moved, Past
 from rmqcluster.cluster.core.remark_parts import RemarkPart
@@ -24,6 +25,7 @@ from rmqcluster.cluster.core.remarks import QueueNote
 from rmqcluster.cluster.core.risks import Risk, RiskKind
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.core.workload.report import WorkloadReport
+from rmqcluster.cluster.status.progress_text import progress_line
 from rmqcluster.cluster.status.warnings import warnings_json
 from rmqcluster.errors import ExitCode
 
@@ -252,6 +254,7 @@ class Status:
     missing_services: tuple[str, ...] = ()
     links: LinkFindings = field(default_factory=LinkFindings)
     claims: Claims = field(default_factory=Claims)
+    progress: tuple[Progress, ...] = ()  # the copies and the long boots that are under way
 
     @property
     def exit_code(self) -> ExitCode:
@@ -300,4 +303,5 @@ class Status:
             "link_faults": [asdict(fault) | {"text": str(fault)} for fault in self.links.faults],
             "set_aside": self.links.aside,
             "clients": self.claims.as_json(),
+            "progress": [asdict(work) | {"text": progress_line(work)} for work in self.progress],
         }

@@ -12,6 +12,7 @@ from rmqcluster.cluster.core.hosts import ClusterKind, cluster_kind_of, host_nam
 from rmqcluster.cluster.core.links import LinkFindings, merged
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.progress import COPY, Progress
 from rmqcluster.cluster.core.queues.facts import LASTING_SECONDS
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
@@ -237,6 +238,18 @@ class Picture:
         """The announcement of the lease holder, which carries the results of the queue inspection."""
         store = self.sources.store
         return store.announcements.get(store.lease.node) if store is not None and store.lease is not None else None
+
+    @property
+    def progress(self) -> tuple[Progress, ...]:
+        """The long boots, and the copies to members that are not known to be down."""
+        by_work = {}
+        down = {member.node for member in self.members if member.running is False}
+        for member in self.members:
+            announced = self.said(member.node)
+            for work in announced.progress if announced else ():
+                if work.kind != COPY or work.node not in down:
+                    by_work[work.node, work.kind] = work
+        return tuple(by_work[key] for key in sorted(by_work))
 
     @property
     def single_copies(self) -> SingleCopies | None:

@@ -21,6 +21,7 @@ from rmqcluster.cluster.status import (
     notices,
     operations,
     overlay,
+    progress,
     risks,
     single_copies,
     tasks,
@@ -61,6 +62,7 @@ CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     absence.absent,
     operations.maintenance,
     operations.operation,
+    progress.notes,
     operations.queues,
     checks.strays,
     checks.unseen,
@@ -193,6 +195,7 @@ def summarise(sources: Sources) -> Status:
         workload=sources.workload,
         links=picture.links,
         claims=claims,
+        progress=picture.progress,
         essential=frozenset(text for note in essential for text in (in_full(note.reason), _advice(note, sources))),
     )
 

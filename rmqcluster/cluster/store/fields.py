@@ -30,6 +30,7 @@ from rmqcluster.cluster.core.model import (
     View,
 )
 from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.progress import Progress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remark_parts import RemarkPart
@@ -72,6 +73,11 @@ def node_or_nobody(value: object) -> str:
 def number(value: Any) -> int:
     is_valid = type(value) is int and 0 <= value <= NUMBER_LIMIT
     return int(_checked(value, is_valid, f"a whole number from 0 to {NUMBER_LIMIT}"))
+
+
+def amount(value: Any) -> int:
+    """Validate a count that may exceed NUMBER_LIMIT, such as a size in bytes."""
+    return int(_checked(value, type(value) is int and 0 <= value < 2**63, "an amount"))
 
 
 def seconds(value: Any) -> float:
@@ -218,6 +224,12 @@ link_findings = record(
     {each(link_fault): "faults", maybe(node): "limping aside", text: "obstacle", flag: "is_cut_off"},
     {each(node): "drainable"},
 )
+progress_list = each(
+    record(
+        Progress,
+        {node: "node", word: "kind", amount: "done worked_seconds idle_seconds", maybe(amount): "total seconds_left"},
+    )
+)
 _ANNOUNCEMENT = record(
     _build_announcement,
     {
@@ -248,6 +260,7 @@ _ANNOUNCEMENT = record(
         remark_parts: "held_parts",
         each(remark_parts, REMARKS_LIMIT): "notes_parts later_notes_parts",
         _tls: "tls",
+        progress_list: "progress",
         login_checks: "logins",
         link_findings: "links",
         each(node): "reaches",

@@ -7,7 +7,7 @@ An `Agent` has no thread or clock of its own, and waits for no input. So the sam
 from collections.abc import Callable
 from dataclasses import replace
 
-from rmqcluster.cluster.core import evidence, repairs
+from rmqcluster.cluster.core import evidence, repairs, upkeep
 from rmqcluster.cluster.core.actions import ExitProcess
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
@@ -26,6 +26,7 @@ from rmqcluster.cluster.core.model import (
     Stage,
 )
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.progress import CopyTracker, Progress
 from rmqcluster.cluster.core.queues import notes as queue_notes
 from rmqcluster.cluster.core.queues import plugin_data, single_copies
 from rmqcluster.cluster.core.records import Identity, Snapshot
@@ -70,6 +71,7 @@ class Agent:
         self._single_copies: single_copies.SingleCopies | None = None
         self._stuck_queues: tuple[str, ...] = ()
         self._last_backup: LastBackup | None = None
+        self._copies = CopyTracker()
         self._disk_news = DiskNews()
         self._link_news = LinkNews()
         self._conversions = ConversionWatch()
@@ -274,6 +276,8 @@ class Agent:
             tls=self.tls_state(),
         )
         announcement = replace(announcement, logins=self.login_checks(), pending_version=self._pending_version)
+        if copies := self._follow_copies(observation):
+            announcement = replace(announcement, progress=(*announcement.progress, *copies))
         if announcement.inspected_seconds is not None:  # only a lease holder that has inspected the queues
             announcement = replace(
                 announcement,
@@ -297,6 +301,14 @@ class Agent:
         parts.worker.settled = is_calm or decision.held is not None
         parts.prober.settled = is_calm
         return announcement
+
+    def _follow_copies(self, observation: Observation) -> tuple[Progress, ...]:
+        """Return the progress of the copies, which only the lease holder follows."""
+        if observation.lease_since is None:
+            self._copies = CopyTracker()
+        elif observation.queues is not None and observation.queues_at >= observation.lease_since:
+            self._copies.follow(observation.queues, observation.queues_at)
+        return self._copies.progress(observation.now) if upkeep.holds_lease(observation) else ()
 
     def _notes(self, observation: Observation) -> tuple[QueueNote, ...]:
         """Return the notes about the queues from the last inspection, even if the next one is due.

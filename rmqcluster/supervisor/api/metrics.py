@@ -13,6 +13,7 @@ from rmqcluster.cluster.core.certificates import WARNING_DAYS
 from rmqcluster.cluster.core.disk import DiskState
 from rmqcluster.cluster.core.links import Link
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
+from rmqcluster.cluster.core.progress import Progress
 from rmqcluster.cluster.core.queues.facts import leaderless, short, stalled
 from rmqcluster.cluster.core.records import SET_ASIDE, Counted, Snapshot
 from rmqcluster.cluster.core.workload.report import WarningKind, WorkloadReport
@@ -148,7 +149,7 @@ def _alarm_forecasts(report: WorkloadReport | None) -> Samples:
 # `metrics_text` computes these itself. Each has a name, a help text and, if it has several labels, their names.
 TICK = ("rmqcluster_loop_tick_age_seconds", "Age of the loop's last tick.")
 VERDICT = ("rmqcluster_verdict", "1 for the current verdict on the cluster.")
-OPERATION = ("rmqcluster_operation_seconds_left", "Until the deadline of that operation.")
+OPERATION = ("rmqcluster_operation_seconds_left", "Until that operation's record expires, unless it is renewed.")
 EXPIRING = (
     "rmqcluster_member_expiring",
     "Is its certificate, ca or public_certificate near the end of its lifetime?",
@@ -235,6 +236,12 @@ OF_LINKS: tuple[tuple[str, str, Callable[[Link], Value]], ...] = (
     ("rmqcluster_link_large_seconds", "Smoothed round trip after a large packet, if they pass.",
      lambda link: link.large_seconds),
 )
+# Metrics with one sample for each copy or long boot, which has the labels `node` and `kind`.
+OF_PROGRESS: tuple[tuple[str, str, Callable[[Progress], Value]], ...] = (
+    ("rmqcluster_progress_ratio", "How much of that copy or boot is done, from 0 to 1.", lambda work: work.ratio),
+    ("rmqcluster_progress_seconds_left", "Its estimated time left, if that is known.", lambda work: work.seconds_left),
+    ("rmqcluster_progress_idle_seconds", "Since it was last seen to advance.", lambda work: work.idle_seconds),
+)
 # fmt: on
 # Metrics with one sample for each member, which has the label `node`.
 OF_MEMBERS: tuple[tuple[str, str, Callable[[MemberStatus], Value]], ...] = (
@@ -273,6 +280,9 @@ def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seco
             scrape.labelled(*OPERATION, "kind", {status.operation.kind: status.operation.seconds_left})
         for name, help_text, read_member in OF_MEMBERS:
             scrape.labelled(name, help_text, "node", {row.node: read_member(row) for row in status.members})
+        for name, help_text, read_progress in OF_PROGRESS:
+            samples: Samples = {(work.node, work.kind): read_progress(work) for work in status.progress}
+            scrape.with_labels(name, help_text, ("node", "kind"), samples)
         scrape.with_labels(*DISKS, _disks(status))
         scrape.with_labels(*LINK_FAULTS, _link_faults(status))
         scrape.with_labels(*EXPIRING, _expiring(status))

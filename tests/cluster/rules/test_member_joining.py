@@ -60,14 +60,15 @@ def test_583_ends_a_join_that_takes_too_long() -> None:
     assert "discovery" in fires(583, joiner(STARTING, broker=state), act.KillBroker, act.ExitProcess).reason
 
 
-def test_583_spares_a_join_that_makes_progress_but_not_for_ever():
+def test_583_spares_a_join_for_as_long_as_it_makes_progress():
     def booting(seconds, silent_seconds):
         state = broker(STARTING, Purpose.JOIN, target=B, cluster_id=ID, since=NOW - seconds)
         return joiner(STARTING, broker=replace(state, progressed_at=NOW - silent_seconds))
 
     assert decide(MEMBER_RULES, booting(500, 100)).actions == ()
     assert "the members list it" in fires(583, booting(500, 181), act.KillBroker, act.ExitProcess).reason
-    assert "still making progress" in fires(583, booting(541, 1), act.KillBroker, act.ExitProcess).reason
+    assert decide(MEMBER_RULES, booting(2400, 1)).actions == ()
+    fires(583, booting(2400, 181), act.KillBroker, act.ExitProcess)
 
 
 def test_585_one_long_act_at_a_time() -> None:

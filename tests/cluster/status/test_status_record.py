@@ -44,6 +44,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
         "link_faults",
         "set_aside",
         "clients",
+        "progress",
     ]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
@@ -77,6 +78,7 @@ def test_healthy_document() -> None:
         "changed_by_hand": None,
         "link_faults": [],
         "set_aside": None,
+        "progress": [],
         "clients": {"served_by": [A, B, C], "unconfirmed_logins": [], "unconfirmed_links": []},
     }
     assert isinstance(rows, list)

@@ -3,8 +3,10 @@
 from html import escape
 
 from rmqcluster.cluster.core.logins import keeps_clients_out
+from rmqcluster.cluster.core.progress import Progress
 from rmqcluster.cluster.status.format import duration, name, shown
 from rmqcluster.cluster.status.model import MemberStatus, Status
+from rmqcluster.cluster.status.progress_text import progress_words
 from rmqcluster.supervisor.api.page.words import SIGNS
 
 
@@ -23,6 +25,7 @@ def card(member: MemberStatus, status: Status, ttl_seconds: float, *, is_linked:
         escape(", ".join(filter(None, map(shown, state_and_version)))),
         *(f'<strong class="unavailable">{escape(alarm)} alarm: it blocks publishers</strong>' for alarm in alarms),
         *(escape(check.finding) for check in member.logins or () if check.has_failed),
+        *(_progress(work) for work in status.progress if work.node == member.node),
         _heartbeat(member, status, ttl_seconds),
         f'<span data-kept="{level}" data-node="{escape(member.node)}"></span>',
         f'<span data-kept="{level}" data-uptime="{escape(member.node)}"></span>',
@@ -59,8 +62,16 @@ def _heartbeat(member: MemberStatus, status: Status, ttl_seconds: float) -> str:
     if age is None:
         return "no heartbeat" if status.redis_reachable else "heartbeat unknown: Redis does not answer"
     percent_remaining = max(0.0, 100 * (1 - age / ttl_seconds))
-    bar = f'<svg class="beat" aria-hidden="true"><rect width="{percent_remaining:.0f}%" height="100%"/></svg>'
-    return f"heartbeat {duration(age)} ago{bar}"
+    return f"heartbeat {duration(age)} ago{_bar(percent_remaining)}"
+
+
+def _progress(work: Progress) -> str:
+    """Return how far a copy or a boot has come, with a bar if its size is known."""
+    return escape(progress_words(work)) + ("" if work.ratio is None else _bar(100 * work.ratio))
+
+
+def _bar(percent: float) -> str:
+    return f'<svg class="beat" aria-hidden="true"><rect width="{percent:.0f}%" height="100%"/></svg>'
 
 
 def _places(member: MemberStatus, is_linked: bool) -> str:
