@@ -120,15 +120,16 @@ def show(plan: RolloutPlan, options: PlanOptions, *, unchanged: str, where: str 
     `where` describes the cluster, and `unchanged` is printed if there is nothing to do. Raises OperationRefused if the
     plan has refusals, unless it is printed as JSON.
     """
+    code = int(ExitCode.DEGRADED if plan.refusals or plan.not_compared else ExitCode.OK)
     if options.as_json:
         echo_json({"target": where, **plan.as_json()})
-        return int(ExitCode.DEGRADED if plan.refusals else ExitCode.OK)
+        return code
     has_drift = plan.definitions is not None and any(row["cause"] == "drift" for row in plan.definitions.rows)
-    no_change_text = "" if plan.steps or plan.refusals or has_drift else unchanged
+    no_change_text = "" if plan.steps or plan.refusals or plan.not_compared or has_drift else unchanged
     say("\n".join(filter(None, (where, plan_text(plan), no_change_text))))
     if plan.refusals:
         raise OperationRefused(refusal_text(plan))
-    return int(ExitCode.OK)
+    return code
 
 
 def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:

@@ -93,7 +93,7 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
             return code
         plan = rollout.agree(plan, options)
         platform.commit()  # saves the wanted state, so that a later `up` continues the change
-        if plan.steps:
+        if plan.steps or plan.not_compared:
             with ended_in_order(), waiting_for("the members", say) as progress:
                 platform.say = progress
                 Rollout(platform, plan, command, progress).run(yes=options.yes)

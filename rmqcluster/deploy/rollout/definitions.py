@@ -10,6 +10,7 @@ from typing import Any
 from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan, Observed, RolloutPlan, Seat, Step, StepKind
 
 PLAN = ("--plan", "--json")  # the options with which `provision` only compares
+NOT_COMPARED = "the definitions were not compared: {}"
 
 
 def settled(o: Observed) -> Observed:
@@ -50,6 +51,18 @@ def differences(o: Observed) -> Iterator[str]:
     yield from (row["text"] for row in (plan.rows if plan else ()))
 
 
+def not_compared(o: Observed, *, has_steps: bool) -> str:
+    """Return why the definitions were not compared, or "" if they were or did not have to be.
+
+    A cluster that cannot be asked yet is to be expected if the plan has steps, such as starting its members.
+    """
+    if o.definitions is not None:
+        return o.definitions.failure
+    if has_steps or not o.deployment.can_define or o.survey.takes_definitions is False:
+        return ""
+    return o.survey.lacking or "the cluster is not provisioned yet"
+
+
 def advice(plan: DefinitionsPlan) -> Iterator[str]:
     """Yield advice on the drift and the leftovers, which the plan lists but leaves as they are."""
     if plan.can_correct:
@@ -82,7 +95,8 @@ def from_json(document: Mapping[str, Any]) -> DefinitionsPlan:
 
     Raises KeyError or TypeError if it is malformed.
     """
-    json_values = {field.name: document["definitions"][field.name] for field in fields(DefinitionsPlan)}
+    reported = {"failure": "", **document["definitions"]}  # Earlier releases lack that field.
+    json_values = {field.name: reported[field.name] for field in fields(DefinitionsPlan)}
     values: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value for name, value in json_values.items()
     }

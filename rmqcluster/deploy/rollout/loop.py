@@ -156,6 +156,8 @@ class Rollout:
                 self._note = NO_NOTE
                 return ""
             last_move = moves.last_move(observed) or self._test_started(observed)
+            if last_move is None and observed.definitions and observed.definitions.failure:
+                return self._observer.compare_again(observed)
             self._is_finished = last_move is None
             if self._is_finished and observed.survey.doubt:
                 self._tell(f"{observed.survey.doubt} See: {STATUS}")

@@ -202,6 +202,7 @@ class DefinitionsPlan:
     corrects: bool = False  # the operator has agreed to correct the drift
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    failure: str = ""  # why they could not be compared; the other fields then prove nothing
 
 
 class MessageOutcome(StrEnum):
@@ -296,6 +297,7 @@ class RolloutPlan:
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     definitions: DefinitionsPlan | None = None
+    not_compared: str = ""  # why it is unknown whether the definitions differ
 
     def as_json(self) -> dict[str, object]:
         """Return the plan as `--json` prints it. A refused plan has no `steps`, `effects` or `afterwards` there."""

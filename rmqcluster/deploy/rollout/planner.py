@@ -38,6 +38,8 @@ def plan(o: Observed) -> RolloutPlan:
     """
     remaining_steps = steps(o)
     definitions_plan = o.definitions or DefinitionsPlan()
+    not_compared = definitions.not_compared(o, has_steps=bool(remaining_steps))
+    doubts = [definitions.NOT_COMPARED.format(not_compared)] if not_compared else []
     return RolloutPlan(
         differences=(*_differences(o), *definitions.differences(o)),
         steps=remaining_steps,
@@ -49,8 +51,9 @@ def plan(o: Observed) -> RolloutPlan:
             *expiry_refusals(o.deployment),
             *definitions_plan.refusals,
         ),
-        warnings=(*upgrade.warnings(o), *definitions_plan.warnings),
+        warnings=(*upgrade.warnings(o), *definitions_plan.warnings, *doubts),
         definitions=o.definitions,
+        not_compared=not_compared,
     )
 
 

@@ -23,7 +23,7 @@ from rmqcluster.deploy.rollout.model import (
 )
 from rmqcluster.deploy.rollout.results import document, last_words
 from rmqcluster.deploy.rollout.survey import Survey
-from rmqcluster.errors import ExitCode, PlatformUnavailable
+from rmqcluster.errors import CommandFailed, ExitCode, PlatformUnavailable
 
 ANSWER_SECONDS = 90.0
 OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  {}"
@@ -73,6 +73,19 @@ class Observer:
         if upgrade.is_hop(observed) and (self._features is None or self._features.pending is None):
             self._features = self._read_features()
         return replace(observed, features=self._features or FeatureFacts(), definitions=self.definitions)
+
+    def compare_again(self, observed: Observed) -> str:
+        """Repeat a comparison of the definitions that has failed. Return why that has to wait, or "" if it is done.
+
+        Raises CommandFailed if it fails again.
+        """
+        plan = self._compare_definitions(observed)
+        if plan is None:
+            return "the cluster is not provisioned yet"
+        if plan.failure:
+            raise CommandFailed(definitions.NOT_COMPARED.format(plan.failure))
+        self.definitions = plan
+        return ""
 
     def forget_features(self) -> None:
         """Discard the cached feature flags, so that they are read again."""
@@ -152,7 +165,7 @@ class Observer:
     def _compare_definitions(self, observed: Observed) -> DefinitionsPlan | None:
         """Have the cluster compare the wanted definitions with its own. Return None if it has to be asked again.
 
-        If the comparison fails, the plan has a warning, and is due if members were started with other definitions.
+        If the comparison fails, the plan says why, and is due if members were started with other definitions.
         """
         options = (*definitions.PLAN, *(["--remove-leftovers"] if self._remove_leftovers else []))
         result = self._platform.define(options, lambda _: None)
@@ -162,9 +175,7 @@ class Observer:
             return definitions.from_json(document(result))
         except (KeyError, TypeError):
             is_due = any(seat.definitions for seat in observed.deployment.seats)
-            return DefinitionsPlan(
-                is_due=is_due, warnings=(f"the definitions were not compared: {last_words(result)}",)
-            )
+            return DefinitionsPlan(is_due=is_due, failure=last_words(result))
 
     def _read_features(self) -> FeatureFacts:
         """Ask the cluster for its feature flags, the deprecated features in use, and plugins' data in Mnesia."""
