@@ -82,6 +82,10 @@ class CommandFailed(RmqclusterError):
         self.timed_out = timed_out
 
 
+class TooLarge(CommandFailed):
+    """An answer or a value is past a limit on its size. Trying again, or on another member, would not help."""
+
+
 class OperationRefused(RmqclusterError):
     """A safety check refused an operation. `code` gives the reason in a form for programs.
 

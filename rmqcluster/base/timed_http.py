@@ -142,12 +142,15 @@ def ask(
 ) -> tuple[int, bytes]:
     """Send one request, close the connection, and return the answer's status and body.
 
-    At most `most_bytes` of the body are read. Raises OSError or HTTPException.
+    Raises OSError or HTTPException, the latter also if the body is longer than `most_bytes`.
     """
     try:
         connection.request(method, path, headers=headers or {})
         answer = connection.getresponse()
-        return answer.status, answer.read(most_bytes)
+        body = answer.read(most_bytes)
+        if most_bytes is not None and answer.read(1):
+            raise http.client.HTTPException(f"the answer to {path} is past the limit of {most_bytes:,} bytes")
+        return answer.status, body
     finally:
         connection.close()
 

@@ -23,6 +23,7 @@ from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
 LOOPBACK = "127.0.0.1"
 CONNECT_SECONDS_MAX = 15.0
 STATISTICS_SECONDS = 6.0  # how long to wait for fresh statistics: the management API's are up to 5 s old
+LISTING_BYTES_MAX = 64 * MIB  # for a command's list of all queues or bindings
 DENIED = (401, 403)
 BASIC_AUTH_SETTING = "management.disable_basic_auth"
 PREFIX_SETTING = "management.path_prefix"

@@ -21,11 +21,11 @@ from rmqcluster.broker.admin import inside_api
 from rmqcluster.broker.admin.admin_api import as_administrator, explained
 from rmqcluster.broker.admin.logins import Logins, get_with
 from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
-from rmqcluster.broker.http import LOOPBACK, ApiClosed, ManagementClient, as_rows
+from rmqcluster.broker.http import LISTING_BYTES_MAX, LOOPBACK, ApiClosed, ManagementClient, as_rows
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import default_directory
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError, TooLarge
 from rmqcluster.operate.session import Session
 
 if TYPE_CHECKING:  # few commands need pika
@@ -56,12 +56,14 @@ def first_answer(
 
     After an error of the type `passed_over`, the next node is tried. If none answers, this raises BrokerUnavailable
     with the last node's reason, or with `if_none` if there is no node to ask. An earlier ApiClosed is preferred as the
-    reason. If `failure` is given, the message begins with it and ends with advice.
+    reason. If `failure` is given, the message begins with it and ends with advice. TooLarge is raised at once.
     """
     cause: RmqclusterError | None = None
     for node in nodes:
         try:
             return ask(node)
+        except TooLarge:
+            raise
         except passed_over as error:
             if not isinstance(cause, ApiClosed):  # keep an error that names a setting, even if a later member is down
                 cause = error
@@ -77,8 +79,9 @@ def read_api(session: Session, nodes: Iterable[str], logins: Logins, path: str, 
     tls = management_endpoint(session.settings).tls
 
     def read(node: str) -> object:
+        client = ManagementClient(session.brokers[node], tls=tls, seconds=seconds, bytes_max=LISTING_BYTES_MAX)
         try:
-            return get_with(logins, ManagementClient(session.brokers[node], tls=tls, seconds=seconds), path)
+            return get_with(logins, client, path)
         except ApiClosed as closed:
             return evaluate_instead(session, node, closed, inside_api.reading(path, seconds), seconds)
 
@@ -90,7 +93,9 @@ def rows_as_administrator(session: Session, path: str) -> list[dict[str, Any]]:
     """Read a listing from the first broker that answers. Raises BrokerUnavailable and ConfigurationError."""
 
     def read(node: str, address: str) -> list[dict[str, Any]]:
-        admin = replace(as_administrator(session.settings, address, "read and move messages"), bytes_max=2**26)
+        admin = replace(
+            as_administrator(session.settings, address, "read and move messages"), bytes_max=LISTING_BYTES_MAX
+        )
         try:
             with explained(address):
                 return admin.rows(path)
@@ -133,7 +138,9 @@ def administrator(session: Session) -> ManagementClient:
     """
 
     def log_in(_node: str, address: str) -> ManagementClient:
-        admin = replace(as_administrator(session.settings, address, "read and move messages"), bytes_max=2**26)
+        admin = replace(
+            as_administrator(session.settings, address, "read and move messages"), bytes_max=LISTING_BYTES_MAX
+        )
         with explained(address):
             admin.get("/api/whoami")
         return admin

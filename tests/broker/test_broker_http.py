@@ -3,13 +3,16 @@
 import socket
 import threading
 from dataclasses import replace
+from http.client import HTTPException
 
 import pytest
 
+from rmqcluster.base import timed_http
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker import http
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 from tests.support.backup_rig import memory_broker
+from tests.support.common import PATIENCE_SECONDS
 
 
 def test_a_name_server_that_is_gone_does_not_outlast_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -67,3 +70,18 @@ def test_a_request_that_may_have_arrived_differs_from_one_that_was_never_sent() 
 
 def test_a_name_stays_one_part_of_the_path() -> None:
     assert http.api_path("queues", "/", "a/b c?#%é") == "/api/queues/%2F/a%2Fb%20c%3F%23%25%C3%A9"
+
+
+def test_a_plain_request_refuses_a_body_instead_of_cutting_it_off() -> None:
+    with memory_broker() as broker:
+
+        def body(limit: int | None) -> bytes:
+            connection = timed_http.TimedConnection("127.0.0.1", broker.port, timeout=PATIENCE_SECONDS)
+            return timed_http.ask(connection, "GET", "/api/nodes", timed_http.login("admin", "canary-of-admin"), limit)[
+                1
+            ]
+
+        whole = body(None)
+        assert body(len(whole)) == whole
+        with pytest.raises(HTTPException, match=f"past the limit of {len(whole) - 1} bytes"):
+            body(len(whole) - 1)

@@ -19,7 +19,7 @@ from rmqcluster.base.process.launch import Program, launch
 from rmqcluster.base.process.pipes import Pipes
 from rmqcluster.base.process.programs import Completed
 
-OUTPUT_BYTES_MAX = 4 * 1024 * 1024
+OUTPUT_BYTES_MAX = 64 * 1024 * 1024
 TERM_GRACE_SECONDS = 2.0
 KILL_GRACE_SECONDS = 5.0  # A process in an uninterruptible system call survives even SIGKILL.
 _REAP_MAX = 256  # This keeps one call of `reap` short even with many orphans. The caller repeats it at each tick.
@@ -148,8 +148,8 @@ class Children:
         """Run a program to its end, and return its result. Any thread may call this.
 
         At the deadline, its whole process group is ended. At most `output_bytes_max` of each output is kept: the
-        beginning of stdout, and the end of stderr. It does not wait for what the program's orphans write later. Raises
-        `CommandFailed` if the program cannot be started.
+        beginning of stdout, and the end of stderr. The result says how much of stdout was dropped. It does not wait
+        for what the program's orphans write later. Raises `CommandFailed` if the program cannot be started.
         """
         deadline = time.monotonic() + deadline_seconds
         with Pipes(None, input_bytes, output_bytes_max) as pipes:
@@ -163,7 +163,7 @@ class Children:
             pipes.drain()
             # A child that has survived even SIGKILL has no status, and is reported as killed.
             code = -SIGKILL if child.exit_status is None else child.exit_status
-            return Completed(code, pipes.stdout, pipes.stderr, timed_out)
+            return Completed(code, pipes.stdout, pipes.stderr, timed_out, pipes.dropped_bytes)
 
     def _start(self, program: Program, stdin: int, stdout: int | None, stderr: int | None) -> Child:
         with self._lock:

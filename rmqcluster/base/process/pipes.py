@@ -27,6 +27,7 @@ class Pipes:
         self._open: set[int] = set()  # the descriptors that still have to be closed
         self._pidfd: int | None = None  # the child's pidfd, which becomes readable when it exits
         self._stdin = -1
+        self.dropped_bytes = 0  # how much of stdout was past the limit
         self.child_ends: tuple[int, int, int] = (-1, -1, -1)
         if pid is None:
             self._make_pipes()
@@ -146,7 +147,9 @@ class Pipes:
             kept += data
             del kept[: max(0, len(kept) - self._limit)]
         else:
-            kept += data[: self._limit - len(kept)]
+            room = self._limit - len(kept)
+            kept += data[:room]
+            self.dropped_bytes += max(0, len(data) - room)
         return True
 
     def _write(self, descriptor: int) -> None:

@@ -26,6 +26,7 @@ class Completed:
     stdout: bytes = b""
     stderr: bytes = b""
     timed_out: bool = False
+    dropped_bytes: int = 0  # how much of the end of `stdout` is missing, because it was past a limit
 
     @property
     def out(self) -> str:

@@ -11,6 +11,8 @@ fun() ->
     {ok, Expressions} = erl_parse:parse_exprs(Tokens),
 
     case rpc:call(Node, erl_eval, exprs, [Expressions, []]) of
+        %% The pretty printer would take seconds for a large answer, and many times its size in memory.
+        {value, Large, _} when byte_size(Large) > 65536 -> io:put_chars(["<<\"", Large, "\">>\n"]), halt(0);
         {value, Value, _} -> io:format("~tp~n", [Value]), halt(0);
         {badrpc, Reason} -> Fail("~0tp", [Reason]) end
 end.

@@ -45,7 +45,7 @@ from rmqcluster.broker.replicas.relocation import Relocation
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.records import BrokerFacts
-from rmqcluster.errors import BrokerUnavailable, CommandFailed
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, TooLarge
 
 # These timeouts cover the worst cases of the broker's own. `join_cluster` waits 50 s for a name that does not
 # resolve (on 3.10), and a write in a Khepri minority waits 30 s whatever --timeout says.
@@ -143,6 +143,11 @@ class Ctl:
             raise CommandFailed(f"{description} on {node} did not end within {deadline_seconds:.0f} s", timed_out=True)
         if result.code != 0:
             raise CommandFailed(f"{description} on {node} failed (exit {result.code}): {_error_text(result)}")
+        if result.dropped_bytes:
+            raise TooLarge(
+                f"{description} on {node} answered with {len(result.stdout) + result.dropped_bytes:,} bytes, and the "
+                f"limit is {len(result.stdout):,}. Delete the queues and bindings that are no longer needed"
+            )
         return result.out
 
     def eval_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:

@@ -68,4 +68,4 @@ class Remote:
                 message = str(error).replace(f"an expression on {settings.node}", node)
                 for secret in self._secrets_to_hide:
                     message = message.replace(secret.value, str(secret))
-                raise CommandFailed(message, timed_out=error.timed_out) from None
+                raise type(error)(message, timed_out=error.timed_out) from None

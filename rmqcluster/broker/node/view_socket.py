@@ -173,8 +173,11 @@ def _receive_line(connection: socket.socket, ends_at: float) -> bytes:
 
 
 def _next_object(lines: BufferedIOBase) -> dict[str, Any]:
+    line = lines.readline(LINE_BYTES_MAX + 1)
+    if len(line) > LINE_BYTES_MAX:
+        raise BrokerUnavailable(f"the broker's answer to its supervisor has more than {LINE_BYTES_MAX} bytes")
     try:
-        answer = parse_json(lines.readline(LINE_BYTES_MAX))
+        answer = parse_json(line)
     except ValueError:
         answer = None
     if not isinstance(answer, dict):

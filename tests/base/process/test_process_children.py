@@ -189,6 +189,7 @@ def test_run_keeps_a_limited_output(children: Children):
     )
 
     assert (done.code, len(done.stdout), done.stderr) == (0, 1000, b"end\n")
+    assert done.dropped_bytes == 2_999_000
 
 
 def test_run_survives_a_program_that_reads_nothing(children: Children):

@@ -23,7 +23,8 @@ from rmqcluster.broker.node.view_socket import ViewSocket
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.records import BrokerFacts
-from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed
+from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, TooLarge
+from rmqcluster.operate.broker_choice import first_evaluation
 from tests.support.common import PATIENCE_SECONDS
 
 ME = "rabbit@one"
@@ -62,6 +63,14 @@ def term(value: object) -> bytes:
 
 def listing(*members: str) -> Completed:
     return Completed(0, stdout=term({"members": members, "running": members, "alarms": [], "ours": None, "users": []}))
+
+
+def test_an_answer_that_was_cut_off_is_refused_with_its_size_and_not_asked_for_again() -> None:
+    tools = Tools({"eval": Completed(0, stdout=term(1).ljust(1000), dropped_bytes=500)})
+
+    with pytest.raises(TooLarge, match="1,500 bytes, and the limit is 1,000"):
+        first_evaluation([ME, "rabbit@two"], lambda node: ctl(tools).eval_json("x", node=node), "nobody answers")
+    assert tools.ran == [["eval"]]
 
 
 def test_the_answer_is_the_last_term() -> None:
