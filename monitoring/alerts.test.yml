@@ -440,3 +440,19 @@ tests:
       - {series: 'rmqcluster_warnings_unchecked{instance="b", kind="alarm"}', values: 0 1x39}
     alert_rule_test:
       - {eval_time: 35m, alertname: RabbitMQWarningsUnchecked}
+
+  - name: A copy of an hour alerts only once it stalls
+    interval: 1m
+    input_series:
+      - {series: 'rmqcluster_queues_short_of_replicas{instance="a"}', values: 2x80}
+      - {series: 'rmqcluster_progress_idle_seconds{instance="a", node="c", kind="copy"}', values: 10x60 70+60x19}
+      - {series: 'rmqcluster_warnings_unchecked{instance="a", kind="alarm"}', values: 0 1x60 0x18}
+      - {series: 'rmqcluster_warnings_unchecked{instance="a", kind="backlog"}', values: 0x80}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~".*(Short|Unchecked).*"})
+        eval_time: 60m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~".*(Short|Unchecked).*"})
+        eval_time: 79m
+        exp_samples:
+          - {labels: '{alertname="RabbitMQQueuesShortOfReplicas"}', value: 1}

@@ -88,12 +88,12 @@ groups:
           runbook: docs/troubleshooting.md#a-queue-is-stuck
 
       - alert: RabbitMQQueuesShortOfReplicas
-        expr: max(rmqcluster_queues_short_of_replicas) > 0
+        expr: max(rmqcluster_queues_short_of_replicas) > 0 unless max(rmqcluster_progress_idle_seconds{kind="copy"}) < 90
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} queues have lacked replicas for a quarter of an hour"
-          description: "A member is away, or a replica does not start. The cause: rmqcluster status"
+          description: "A member is away, a replica does not start, or a copy has stalled. The cause: rmqcluster status"
           runbook: docs/failure-cases.md#a-host-or-container-is-lost
 
       # With one member, no queue can have a second copy.
@@ -303,6 +303,7 @@ groups:
         expr: >-
           min(rmqcluster_warnings_unchecked) == 1
           or max(min by (kind) (rmqcluster_warnings_unchecked) - min by (kind) (min_over_time(rmqcluster_warnings_unchecked[1d]))) == 1
+          unless min(rmqcluster_progress_idle_seconds{kind="copy"}) < 90
         for: 30m
         labels: {severity: warning}
         annotations:

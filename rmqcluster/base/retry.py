@@ -17,6 +17,8 @@ class Retry:
 
     The exception types in `errors` are retried, after pauses that grow, and the last such error is raised at the
     deadline. Any other exception is raised at once.
+
+    `has_advanced` is asked after each attempt. Whenever it returns True, the `seconds` begin anew.
     """
 
     seconds: float
@@ -24,6 +26,7 @@ class Retry:
     errors: tuple[type[Exception], ...] = ()
     sleep: Callable[[float], Any] = time.sleep
     monotonic: Callable[[], float] = time.monotonic
+    has_advanced: Callable[[], bool] = lambda: False
 
     def call(self, act: Callable[[], T], failed: Callable[[Exception], object] = lambda _: None) -> T:
         """Call `act` until it succeeds, and return its result. `failed` is called with each error that is retried."""
@@ -48,6 +51,14 @@ class Retry:
         ends_at = self.monotonic() + self.seconds
         backoff = wait_exponential(multiplier=self.every, max=PAUSE_MAX * self.every)
 
+        def attempt() -> T:
+            nonlocal ends_at
+            try:
+                return poll()
+            finally:
+                if self.has_advanced():
+                    ends_at = self.monotonic() + self.seconds
+
         def pause(state: RetryCallState) -> float:
             failed = state.outcome is not None and state.outcome.failed
             return max(0.0, min(backoff(state) if failed else self.every, ends_at - self.monotonic()))
@@ -64,7 +75,7 @@ class Retry:
             before_sleep=report_attempt,
             retry_error_callback=lambda state: state.outcome and state.outcome.result(),
         )
-        return retrying(poll)
+        return retrying(attempt)
 
 
 def changes(say: Callable[[str], object]) -> Callable[[str], str]:

@@ -32,3 +32,11 @@ def quoted(output: str, lines: int) -> str:
 def is_node_name(text: object) -> bool:
     """Tell whether a value is a node name that is safe to use in a Redis key, an argument or a line of output."""
     return isinstance(text, str) and len(text) <= NAME_LIMIT and NODE_NAME.fullmatch(text) is not None
+
+
+def rounded(value: float, digits: int = 2) -> str:
+    """Format a number without an exponent, such as "6,580" or "0.25". Decimals stop at `digits` significant ones."""
+    if abs(value) >= 10 ** (digits - 1):
+        return f"{value:,.0f}"
+    significant = float(f"{value:.{digits}g}")
+    return f"{significant:.9f}".rstrip("0").rstrip(".")

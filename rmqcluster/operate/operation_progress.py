@@ -6,6 +6,7 @@ writes the record and reads those events.
 """
 
 import getpass
+import math
 import os
 import socket
 import time
@@ -16,6 +17,7 @@ from functools import partial
 from rmqcluster.base.commands import STATUS, from_member
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
+from rmqcluster.cluster.control.progress_watch import ProgressWatch, announced_progress
 from rmqcluster.cluster.control.request import (
     SENTENCE_CHARACTERS,
     OperationRequest,
@@ -69,9 +71,13 @@ def operator() -> str:
     return f"operator {user}@{socket.gethostname()} pid {os.getpid()}"
 
 
-def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Callable[[str], None]) -> OperationOutcome:
-    """Request the operation and, with `follow`, wait for its end, at most until its deadline. `say` gets the
-    progress.
+def ask(
+    session: Session, wanted: OperationRequest, *, follow: bool, say: Callable[[str], None], ends_at: float = math.inf
+) -> OperationOutcome:
+    """Request the operation and, with `follow`, wait for as long as its record exists. `say` gets the progress.
+
+    Members move the record's deadline while the work advances. `ends_at` is the monotonic time after which the wait
+    no longer follows it beyond the first deadline.
 
     Ctrl-C gives an unknown outcome, and does not stop the operation. Raises Busy if another operation is under way, and
     StoreUnavailable if Redis is silent until the deadline.
@@ -88,9 +94,9 @@ def ask(session: Session, wanted: OperationRequest, *, follow: bool, say: Callab
     try:
         if not follow:
             return OperationOutcome(operation_id, wanted, by, "asked", f"{wanted.words} was requested", ExitCode.OK)
-        say(f"requested {wanted.words}{_carried_out_by(store, wanted)}, within {seconds:.0f} s")
+        say(f"requested {wanted.words}{_carried_out_by(store, wanted)}")
         return _Following(session, wanted, by, operation_id, seconds, say).to_the_end(
-            latest_events[-1].id if latest_events else "0-0"
+            latest_events[-1].id if latest_events else "0-0", ends_at
         )
     except KeyboardInterrupt:
         text = f"no longer waiting, but {wanted.words} continues. See: {STATUS}"
@@ -129,14 +135,16 @@ class _Following:
         self._id = operation_id
         self._seconds = seconds
         self._say = say
+        self._watch = ProgressWatch(say)
         self._started_at = time.monotonic()
         self._begun_by = ""  # the executor, once it has reported anything
         self._end: Event | None = None  # the latest event, if it may have ended the operation
         self._gone_at: float | None = None  # since when the record has been missing
         self._report_outage = changes(lambda text: say(f"{shown(text)}; the operation continues, and so does the wait"))
 
-    def to_the_end(self, last_id: str) -> OperationOutcome:
+    def to_the_end(self, last_id: str, ends_at: float = math.inf) -> OperationOutcome:
         """Follow the events after `last_id` until the operation has an outcome."""
+        gives_up_at = max(ends_at, self._started_at + self._seconds + self._patience)
         while True:  # Redis may be silent for a while: the operation does not depend on it
             retry = Retry(self._seconds - self._elapsed, POLL_SECONDS, (StoreUnavailable,))
             events, record = retry.call(partial(self._poll, last_id), lambda error: self._report_outage(str(error)))
@@ -144,9 +152,16 @@ class _Following:
             outcome = self._read_events(events) or self._judge_record(record)
             if outcome is not None:
                 return outcome if self._end is None else self._await_final_event(last_id, outcome)
+            if time.monotonic() > gives_up_at:
+                text = f"the timeout has passed, but {self._wanted.words} continues. See: {STATUS}"
+                return self._outcome("unknown", text, ExitCode.UNAVAILABLE)
 
     def _poll(self, last_id: str) -> tuple[list[Event], Operation | None]:
-        return self._store.wait_for_event(last_id, POLL_SECONDS), self._store.read_operation()
+        """Wait a moment for events, show the progress of copies and boots, and return the events and the record."""
+        events = self._store.wait_for_event(last_id, POLL_SECONDS)
+        view = self._store.snapshot()
+        self._watch.follow(announced_progress(view))
+        return events, view.operation
 
     def _read_events(self, events: list[Event]) -> OperationOutcome | None:
         """Show the executor's events about this operation, and return an outcome if one says done or unknown."""
@@ -177,7 +192,8 @@ class _Following:
         """
         if record is not None and record.id == self._id:
             self._gone_at = self._end = None
-            return self._overdue() if self._elapsed > self._seconds + self._patience else None
+            self._seconds = record.seconds
+            return None
         if self._end is not None and self._end.kind in ENDS:
             return replace(self._outcome(self._end.kind, self._end.text, ExitCode.DEGRADED), code=self._end.code)
         if self._elapsed >= self._seconds - SOON_SECONDS:

@@ -1,11 +1,16 @@
-"""The waits of commands: for the turn of each of their operations, for a safe moment to drain, or for the members."""
+"""The waits of commands: for the turn of each of their operations, for a safe moment to drain, or for the members.
 
+Each takes `seconds`, the operator's limit for the whole wait. With None, it ends only for lack of progress.
+"""
+
+import math
 import time
 from collections.abc import Callable
 
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.control import guards, members, scaling
+from rmqcluster.cluster.control.progress_watch import ProgressWatch, announced_progress
 from rmqcluster.cluster.control.request import SENTENCE_CHARACTERS, OperationRequest, refuse
 from rmqcluster.cluster.control.scaling import Turn
 from rmqcluster.cluster.core.adoption import is_pending
@@ -20,8 +25,12 @@ from rmqcluster.operate.operation_progress import OperationOutcome, ask
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.status_sources import read_status
 
-TIMEOUT_SECONDS = 3600.0
-PATIENCE_SECONDS = 120.0  # how long to wait for a turn while no other operation is under way
+# How long each wait goes on while no copy or boot advances, unless the operator has set a limit.
+TIMEOUT_SECONDS = 3600.0  # for the next operation of a series
+SAFE_MOMENT_SECONDS = 600.0
+MEMBERS_SECONDS = 180.0
+
+PATIENCE_SECONDS = 120.0  # how long to wait for a turn while no other operation, copy or boot is under way
 ATTEMPTS = 3  # failures in a row that end a series; a member's restart or a flush of Redis costs one
 POLL_SECONDS = 0.5
 
@@ -32,6 +41,15 @@ class NotSafeInTime(RmqclusterError):
     exit_code = ExitCode.TRY_AGAIN
 
 
+def _polling(
+    seconds: float | None, idle_seconds: float, watch: ProgressWatch, every: float, *errors: type[Exception]
+) -> Retry:
+    """Return a Retry that ends after `seconds` or, if that is None, once nothing has advanced for `idle_seconds`."""
+    if seconds is None:
+        return Retry(idle_seconds, every, errors, has_advanced=watch.take_advance)
+    return Retry(seconds, every, errors)
+
+
 class OperationSeries:
     """Runs a command that consists of several operations, such as retiring members, within `seconds`.
 
@@ -39,12 +57,12 @@ class OperationSeries:
     fails.
     """
 
-    def __init__(self, session: Session, plan: Callable[[StoreView], Turn], seconds: float, say: Say) -> None:
+    def __init__(self, session: Session, plan: Callable[[StoreView], Turn], seconds: float | None, say: Say) -> None:
         self._session = session
         self._plan = plan
         self._say = say
         self._seconds = seconds
-        self._ends_at = time.monotonic() + seconds
+        self._ends_at = math.inf if seconds is None else time.monotonic() + seconds
         self._report_wait = changes(lambda reason: say(f"waiting: {reason}"))
 
     def upcoming(self) -> OperationRequest | None:
@@ -54,19 +72,23 @@ class OperationSeries:
         """
         gives_up_at = time.monotonic() + PATIENCE_SECONDS
         turn = Turn()
+        watch = ProgressWatch(self._say)
 
         def is_decided() -> bool:
             nonlocal gives_up_at, turn
             view = self._session.store.snapshot()
+            progress = announced_progress(view)
+            watch.follow(progress)
             turn = self._plan(view)
             if 0 < view.roll_call_seconds <= self._session.settings.policy.roll_call_seconds:
                 turn = Turn(waits="Redis was emptied, and the members register again")
-            if view.operation is not None:
+            if view.operation is not None or any(not work.is_stalled for work in progress):
                 gives_up_at = time.monotonic() + PATIENCE_SECONDS
             return not self._report_wait(turn.waits) or time.monotonic() >= gives_up_at
 
         self._session.store.snapshot()  # fail at once if Redis is down from the start; later outages are retried
-        Retry(self._ends_at - time.monotonic(), POLL_SECONDS, (StoreUnavailable,)).until(is_decided)
+        seconds_left = None if self._seconds is None else self._ends_at - time.monotonic()
+        _polling(seconds_left, TIMEOUT_SECONDS, watch, POLL_SECONDS, StoreUnavailable).until(is_decided)
         if turn.refusal is not None:
             raise OperationRefused(f"refused: {shown(turn.refusal, SENTENCE_CHARACTERS)}")
         if turn.waits:
@@ -80,14 +102,19 @@ class OperationSeries:
         row. Return None if nothing is left to request.
         """
         failures = 0
+        busy_since: float | None = None
         while (wanted := self.upcoming()) is not None:
             if time.monotonic() >= self._ends_at:
                 raise Busy(f"not finished within {self._seconds:g} s. Run the command again: it continues")
             try:
-                outcome = ask(self._session, wanted, follow=True, say=self._say)
+                outcome = ask(self._session, wanted, follow=True, say=self._say, ends_at=self._ends_at)
             except Busy:
+                busy_since = busy_since or time.monotonic()
+                if time.monotonic() - busy_since >= (self._seconds or TIMEOUT_SECONDS):
+                    raise
                 Retry(POLL_SECONDS, POLL_SECONDS).until(lambda: False)  # only a pause
                 continue
+            busy_since = None
             failures = 0 if outcome.exit_code is ExitCode.OK else failures + 1
             # A request that only reached its executor too late is tried again.
             refused = outcome.word == "refused" and outcome.code != Code.LATE
@@ -97,7 +124,7 @@ class OperationSeries:
         return None
 
 
-def spread_replicas(session: Session, seconds: float, say: Say) -> OperationOutcome:
+def spread_replicas(session: Session, seconds: float | None, say: Say) -> OperationOutcome:
     """Request moves of replicas until they are spread evenly, and return the last outcome.
 
     A refusal, an interruption or ATTEMPTS failures in a row end it earlier.
@@ -121,39 +148,54 @@ def retirement_refusals(session: Session, view: StoreView, leaving: frozenset[st
     )
 
 
-def drain_when_safe(session: Session, wanted: OperationRequest, seconds: float, say: Say) -> OperationOutcome:
+def drain_when_safe(session: Session, wanted: OperationRequest, seconds: float | None, say: Say) -> OperationOutcome:
     """Drain a member, retrying for `seconds` while that is refused or another operation is under way.
 
     Raises NotSafeInTime with the last reason.
     """
+    watch = ProgressWatch(say)
 
     def drain() -> OperationOutcome:
-        refuse(guards.drain(session.store.snapshot(), wanted.subject))
+        view = session.store.snapshot()
+        watch.follow(announced_progress(view))
+        refuse(guards.drain(view, wanted.subject))
         outcome = ask(session, wanted, follow=True, say=say)
         if outcome.word == "refused":
             raise OperationRefused(f"refused: {outcome.text}")
         return outcome
 
     tell = changes(lambda reason: say(f"waiting until it is safe: {reason}"))
-    retry = Retry(seconds, session.settings.policy.heartbeat_seconds, (OperationRefused, Busy))
+    retry = _polling(
+        seconds, SAFE_MOMENT_SECONDS, watch, session.settings.policy.heartbeat_seconds, OperationRefused, Busy
+    )
     try:
         return retry.call(drain, lambda error: tell(str(error)))
     except (OperationRefused, Busy) as error:
-        raise NotSafeInTime(f"not safe within {seconds:g} s. {shown(str(error), SENTENCE_CHARACTERS)}") from error
+        reason = shown(str(error), SENTENCE_CHARACTERS)
+        raise NotSafeInTime(f"not safe {limit_in_words(seconds, SAFE_MOMENT_SECONDS)}. {reason}") from error
 
 
-def wait_for_members(session: Session, nodes: int | None, whole: bool, seconds: float, say: Say) -> Status | None:
+def limit_in_words(seconds: float | None, idle_seconds: float) -> str:
+    """Name the limit at which a wait has ended, as in "within 60 s"."""
+    return f"within {idle_seconds:g} s of the last progress" if seconds is None else f"within {seconds:g} s"
+
+
+def wait_for_members(
+    session: Session, nodes: int | None, whole: bool, seconds: float | None, say: Say
+) -> Status | None:
     """Wait until `nodes` members, by default all, are confirmed and the accounts exist, and return the status.
 
-    With `whole`, also wait until all queues are fully replicated. Return None if that takes longer than `seconds`.
+    With `whole`, also wait until all queues are fully replicated. Return None if the wait ends first.
     """
     wanted = nodes or session.settings.policy.size
     tell = changes(say)
+    watch = ProgressWatch(say)
     status: Status
 
     def missing() -> str:
         nonlocal status
         status = read_status(session)
+        watch.follow(status.progress)
         # During an adoption, members that have no supervisor yet hold replicas too.
         without_supervisor = len(status.unconverted) if whole and nodes is None else 0
         if len(status.proven) + without_supervisor < wanted:
@@ -163,7 +205,7 @@ def wait_for_members(session: Session, nodes: int | None, whole: bool, seconds: 
         is_majority = 2 * len(status.proven) > status.size  # a minority creates no accounts
         return tell("waiting for the accounts") if is_majority and _may_lack_accounts(session) else ""
 
-    return None if Retry(seconds, POLL_SECONDS).until_gone(missing) else status
+    return None if _polling(seconds, MEMBERS_SECONDS, watch, POLL_SECONDS).until_gone(missing) else status
 
 
 def _may_lack_accounts(session: Session) -> bool:

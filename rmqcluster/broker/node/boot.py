@@ -20,6 +20,7 @@ from rmqcluster.broker.conf import distribution, first_account, sni
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
+from rmqcluster.broker.node.boot_evidence import BootEvidence
 from rmqcluster.broker.node.boot_progress import BootProgress
 from rmqcluster.broker.node.output import OutputPipe
 from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership, tells_of_shortage
@@ -130,6 +131,8 @@ class RabbitProcess:
             is_misconfigured = isinstance(error, ConfigurationError)
             self._record_exit(None, f"the broker could not be started: {error}", configuration=is_misconfigured)
             return
+        evidence = BootEvidence(self._child.pid, self._settings.paths.mnesia_base / self._settings.node)
+        self._progress = BootProgress(self._monotonic(), evidence)
         self._enter(BrokerPhase.STARTING)
 
     def terminate(self) -> None:
@@ -204,6 +207,9 @@ class RabbitProcess:
     def state(self) -> BrokerState:
         self._forget_old_exits()
         boot = self._boot
+        waits_for = self.waits_for()
+        is_booting = self._phase is BrokerPhase.STARTING and not self._was_ready
+        measured = self._progress.measure(self._settings.node, self._monotonic()) if is_booting else None
         return BrokerState(
             phase=self._phase,
             since=self._since,
@@ -213,10 +219,11 @@ class RabbitProcess:
             exits=self._exits,
             version=self.scripts.version,
             was_ready=self._was_ready,
-            waits_for=self.waits_for(),
+            waits_for=waits_for,
             was_killed=self._was_killed,
             progressed_at=self._progress.at,
             was_starved=self._was_starved(),
+            boot=None if waits_for else measured,  # a broker that waits for its peers is not recovering
         )
 
     def _was_starved(self) -> bool:

@@ -9,7 +9,7 @@ import math
 import re
 
 from rmqcluster.broker.node.boot_evidence import BootEvidence, StoredData
-from rmqcluster.cluster.core.progress import BOOT, Estimator, Progress, whole_steps
+from rmqcluster.cluster.core.progress import BOOT, Estimator, WorkProgress, whole_steps
 
 KINDS_MAX = 2000  # after this many kinds of lines, further ones no longer count as progress
 QUICK_SECONDS = 20.0  # a shorter boot is neither measured nor shown
@@ -42,7 +42,7 @@ class BootProgress:
         self._sampled_at = started_at
         self._io_bytes: int | None = None
         self._estimator = Estimator()
-        self._report: Progress | None = None
+        self._report: WorkProgress | None = None
 
     def hear(self, line: str, now: float) -> None:
         """Note a line that the broker wrote at the time `now`."""
@@ -53,7 +53,7 @@ class BootProgress:
         if self._count_recovery(line):
             self.at = now
 
-    def measure(self, node: str, now: float) -> Progress | None:
+    def measure(self, node: str, now: float) -> WorkProgress | None:
         """Take a sample if one is due, and return the latest result. That is None until the boot has taken long."""
         is_due = now - self._started_at >= QUICK_SECONDS and now - self._sampled_at >= SAMPLE_SECONDS
         if self._evidence is None or not is_due:
@@ -66,7 +66,7 @@ class BootProgress:
         if total is not None:
             self._estimator = self._estimator.plus(now, total - done)
         advanced_at = max(self.at, self._started_at)
-        self._report = Progress(
+        self._report = WorkProgress(
             node,
             BOOT,
             done,

@@ -42,13 +42,13 @@ from rmqcluster.cluster.status.format import name, shown
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.losses import losses
 from rmqcluster.operate.operation_progress import OperationOutcome, ask_after_upkeep, escaping
-from rmqcluster.operate.waiting import TIMEOUT_SECONDS, drain_when_safe, spread_replicas
+from rmqcluster.operate.waiting import SAFE_MOMENT_SECONDS, drain_when_safe, spread_replicas
 
 F = TypeVar("F", bound=Callable[..., Any])
 Guard = Callable[[StoreView, str], str | None]
 # A placeholder among the consequences, for the sentences about what would be lost with the member's disk.
 LOSSES = "what only its old disk has"
-DRAIN_SECONDS = 600.0  # the default timeout of `drain --wait`
+DRAIN_SECONDS = SAFE_MOMENT_SECONDS
 ACCEPT_SECONDS = 60.0  # how long `accept` waits for the lease holder
 member_argument = click.argument("node", metavar="N", shell_complete=member_names)
 
@@ -100,12 +100,10 @@ def failover(session: Session, mode: Mode, target: str | None) -> int:
 @click.option(
     "--timeout",
     type=Seconds(0),
-    default=TIMEOUT_SECONDS,
-    show_default=True,
-    help="With --replicas, give up after this many seconds.",
+    help="With --replicas, give up after this many seconds. By default, go on while the work advances.",
 )
 @operation_options()
-def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> int:
+def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float | None) -> int:
     """Spread the leaders of the quorum queues over the running members. Publishers may pause for a moment."""
     if not replicas:
         view = session.store.snapshot()
@@ -125,12 +123,11 @@ def rebalance(session: Session, mode: Mode, replicas: bool, timeout: float) -> i
 @click.option(
     "--timeout",
     type=Seconds(0),
-    default=DRAIN_SECONDS,
-    show_default=True,
-    help="With --wait, give up after this many seconds.",
+    help="With --wait, give up after this many seconds. "
+    f"By default, give up once no copy or boot has advanced for {DRAIN_SECONDS:g} s.",
 )
 @operation_options()
-def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float) -> int:
+def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float | None) -> int:
     """Take member N into maintenance: its leaders move away, its clients are disconnected and reconnect elsewhere."""
     if wait and not mode.follow:
         raise click.UsageError("--wait and --no-wait contradict each other")

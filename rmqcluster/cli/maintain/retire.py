@@ -28,7 +28,7 @@ from rmqcluster.cluster.control.request import refuse
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.operation_progress import escaping
-from rmqcluster.operate.waiting import TIMEOUT_SECONDS, OperationSeries, retirement_refusals
+from rmqcluster.operate.waiting import OperationSeries, retirement_refusals
 
 
 @click.command()
@@ -36,13 +36,11 @@ from rmqcluster.operate.waiting import TIMEOUT_SECONDS, OperationSeries, retirem
 @click.option(
     "--timeout",
     type=Seconds(0),
-    default=TIMEOUT_SECONDS,
-    show_default=True,
-    help="Give up if the whole retirement takes longer than this many seconds.",
+    help="Give up if the whole retirement takes longer than this many seconds. By default, go on while it advances.",
 )
 @command_options()
 @run_options
-def retire(session: Session, nodes: tuple[str, ...], timeout: float, options: RunOptions) -> int:
+def retire(session: Session, nodes: tuple[str, ...], timeout: float | None, options: RunOptions) -> int:
     """Take running members out of the cluster for good. Their replicas move to the members that stay first.
 
     Refused where a classic queue or a plugin's data would be lost. If it is interrupted, run it again. Stop the

@@ -25,7 +25,7 @@ from rmqcluster.cluster.status.text import health_text, member_table, member_wor
 from rmqcluster.cluster.status.warnings import needs_attention, total, warnings_text
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.management import ask_a_broker
-from rmqcluster.operate.waiting import wait_for_members
+from rmqcluster.operate.waiting import MEMBERS_SECONDS, limit_in_words, wait_for_members
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
@@ -192,16 +192,15 @@ def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: 
     "--timeout",
     "timeout_seconds",
     type=Seconds(0),
-    default=180.0,
-    show_default=True,
-    help="Give up after this many seconds, or after a duration like 5m.",
+    help="Give up after this many seconds, or after a duration like 5m. "
+    f"By default, give up once no copy or boot has advanced for {MEMBERS_SECONDS:g} s.",
 )
 @command_options()
-def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: float, as_json: bool) -> int:
+def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: float | None, as_json: bool) -> int:
     """Wait until enough members are confirmed and registered, and the accounts exist. Exits 69 on timeout."""
     with terminal.waiting_for("the members", partial(say, err=True)) as report:
         result = wait_for_members(session, nodes, whole, timeout_seconds, report)
     if result is None:
-        say(f"not within {timeout_seconds:g} s. See: {STATUS}", err=True)
+        say(f"not {limit_in_words(timeout_seconds, MEMBERS_SECONDS)}. See: {STATUS}", err=True)
         return int(ExitCode.UNREACHABLE)
     return echo_result(as_json, result.as_json(), f"{len(result.proven)} members: {' '.join(result.proven)}")

@@ -5,13 +5,13 @@ from collections.abc import Callable, Iterable
 
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.core.model import StoreView
-from rmqcluster.cluster.core.progress import BOOT, Progress
+from rmqcluster.cluster.core.progress import BOOT, WorkProgress
 from rmqcluster.cluster.status.progress_text import progress_line
 
 REPORT_SECONDS = 20.0  # between two lines about the same work
 
 
-def announced_progress(view: StoreView) -> list[Progress]:
+def announced_progress(view: StoreView) -> list[WorkProgress]:
     """Return the copies and boots that the members announce in Redis."""
     return [work for announcement in view.announcements.values() for work in announcement.progress]
 
@@ -26,7 +26,7 @@ class ProgressWatch:
         self._reported_at: dict[tuple[str, str], float] = {}
         self._has_advanced = False
 
-    def follow(self, progress: Iterable[Progress]) -> None:
+    def follow(self, progress: Iterable[WorkProgress]) -> None:
         """Take in what is announced now."""
         now = self._monotonic()
         for work in progress:

@@ -31,7 +31,7 @@ from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.links import Aside, LinkFindings, LinkView
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import Operation
-from rmqcluster.cluster.core.progress import Progress
+from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
@@ -138,7 +138,7 @@ class Announcement:
     links: LinkFindings | None = None  # None while it knows of nothing wrong with any link
     reaches: tuple[str, ...] | None = None  # as in its `LinkReport`; None if it measures no links
     pending_version: str | None = None  # a newly installed RabbitMQ, for which the member has to be restarted
-    progress: tuple[Progress, ...] = ()  # its own long boot and, from the lease holder, the copies to all members
+    progress: tuple[WorkProgress, ...] = ()  # its own long boot and, from the lease holder, the copies to all members
 
     @property
     def has_identity(self) -> bool:
@@ -264,7 +264,7 @@ class BrokerState:
     was_killed: bool = False  # it has had SIGKILL, which a process outlives while it waits for its disk
     progressed_at: float = 0.0  # when its boot last advanced
     was_starved: bool = False  # it recently could not create a file, for lack of space, inodes, quota or descriptors
-    boot: Progress | None = None  # how far it has come, while a boot takes long
+    boot: WorkProgress | None = None  # how far it has come, while a boot takes long
 
 
 @dataclass(frozen=True, slots=True)

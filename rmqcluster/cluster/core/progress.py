@@ -22,7 +22,7 @@ _SETBACK_FACTOR = 1.2  # if the remaining work jumps by this factor, earlier sam
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class WorkProgress:
     """The state of one copy or boot. Amounts are bytes for a copy, and queues for a boot."""
 
     node: str  # the member that receives the replicas, or boots
@@ -114,10 +114,10 @@ class CopyTracker:
         self._inspected_at = inspected_at
         self._copied_at = report.copied_at
 
-    def progress(self, now: float) -> tuple[Progress, ...]:
+    def progress(self, now: float) -> tuple[WorkProgress, ...]:
         """Return the progress of each copy that the last inspection found."""
         return tuple(
-            Progress(
+            WorkProgress(
                 node,
                 COPY,
                 done=max(0, min(copy.amounts.copied_bytes, copy.amounts.total_bytes)),

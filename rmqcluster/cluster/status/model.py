@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, Policy, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.overlay import Overlay
-from rmqcluster.cluster.core.progress import Progress
+from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.core.records import STOPPING, Moved, Past
 from rmqcluster.cluster.core.remark_parts import RemarkPart
@@ -254,7 +254,7 @@ class Status:
     missing_services: tuple[str, ...] = ()
     links: LinkFindings = field(default_factory=LinkFindings)
     claims: Claims = field(default_factory=Claims)
-    progress: tuple[Progress, ...] = ()  # the copies and the long boots that are under way
+    progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
 
     @property
     def exit_code(self) -> ExitCode:

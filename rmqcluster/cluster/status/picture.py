@@ -12,7 +12,7 @@ from rmqcluster.cluster.core.hosts import ClusterKind, cluster_kind_of, host_nam
 from rmqcluster.cluster.core.links import LinkFindings, merged
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.cluster.core.operations import Operation, OperationKind
-from rmqcluster.cluster.core.progress import COPY, Progress
+from rmqcluster.cluster.core.progress import COPY, WorkProgress
 from rmqcluster.cluster.core.queues.facts import LASTING_SECONDS
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
@@ -240,7 +240,7 @@ class Picture:
         return store.announcements.get(store.lease.node) if store is not None and store.lease is not None else None
 
     @property
-    def progress(self) -> tuple[Progress, ...]:
+    def progress(self) -> tuple[WorkProgress, ...]:
         """The long boots, and the copies to members that are not known to be down."""
         by_work = {}
         down = {member.node for member in self.members if member.running is False}

@@ -1,24 +1,24 @@
 """Puts the progress of a copy or a boot into words."""
 
-from rmqcluster.cluster.core.progress import BOOT, COPY, Progress
+from rmqcluster.cluster.core.progress import BOOT, COPY, WorkProgress
 from rmqcluster.cluster.core.queues.room import size_in_words
 from rmqcluster.cluster.status.format import duration, name, shown
 
 _ACTIVITIES = {COPY: "RECEIVING replicas", BOOT: "BOOTING"}
 
 
-def progress_line(work: Progress) -> str:
+def progress_line(work: WorkProgress) -> str:
     """Return a line such as `rabbit@c RECEIVING replicas: 1.0 GiB of 4.0 GiB (25%), about 6 minutes left`."""
     return f"{name(work.node)} {progress_words(work)}"
 
 
-def progress_words(work: Progress) -> str:
+def progress_words(work: WorkProgress) -> str:
     """Return that line without the member's name."""
     details = ", ".join(filter(None, (_amount(work), _outlook(work))))
     return f"{_ACTIVITIES.get(work.kind) or shown(work.kind)}: {details}"
 
 
-def _amount(work: Progress) -> str:
+def _amount(work: WorkProgress) -> str:
     """Say how much is done, or return "" if that is unknown."""
     if not work.total:
         return ""
@@ -28,7 +28,7 @@ def _amount(work: Progress) -> str:
     return f"{size_in_words(work.done)} of {size_in_words(work.total)} ({percent})" if work.kind == COPY else percent
 
 
-def _outlook(work: Progress) -> str:
+def _outlook(work: WorkProgress) -> str:
     """Say how long is left, no more precisely than that is known."""
     if work.is_stalled:
         return f"NO PROGRESS seen for {duration(work.idle_seconds)}"

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
+from rmqcluster.base.text import rounded
 from rmqcluster.cluster.core.queues.on_purpose import is_classic_on_purpose
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.status.format import short_name
@@ -73,8 +74,9 @@ class Queue:
             yield Problem.SINGLE_REPLICA, f"one copy only: it stands still, or is lost, with {only_node}"
         if self.consumers == 0 and self.unacknowledged:
             yield Problem.UNACKNOWLEDGED, "messages were handed out, and no consumer is connected"
-        if self.consumers == 0 and (self.growth_per_second or 0.0) > 0.0 and not self.ring_buffer:
-            yield Problem.GROWING, f"grows by {self.growth_per_second:.3g} messages/s, and has no consumer"
+        growth = self.growth_per_second or 0.0
+        if self.consumers == 0 and growth > 0.0 and not self.ring_buffer:
+            yield Problem.GROWING, f"grows by {rounded(growth, 3)} messages/s, and has no consumer"
 
 
 def queues_of(answer: object, mark: object = None) -> list[Queue]:

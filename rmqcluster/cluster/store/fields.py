@@ -30,7 +30,7 @@ from rmqcluster.cluster.core.model import (
     View,
 )
 from rmqcluster.cluster.core.operations import Operation, OperationKind
-from rmqcluster.cluster.core.progress import Progress
+from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remark_parts import RemarkPart
@@ -226,7 +226,7 @@ link_findings = record(
 )
 progress_list = each(
     record(
-        Progress,
+        WorkProgress,
         {node: "node", word: "kind", amount: "done worked_seconds idle_seconds", maybe(amount): "total seconds_left"},
     )
 )

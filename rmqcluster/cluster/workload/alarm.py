@@ -75,6 +75,8 @@ def _warning(check: Check, forecast: Forecast, others: list[str]) -> WorkloadWar
         text = f"The {resource} of {node} has reached its alarm, which blocks every publisher."
     if others:
         text += f" Also affected: {', '.join(sorted(others))}."
+    if node in check.sample.receiving:
+        return _during_copy(check, forecast, text)
     explanation, causes = _causes(check, forecast)
     main_cause = causes[0] if causes else None
     culprit, clients = _culprit(check, forecast, main_cause)
@@ -89,6 +91,23 @@ def _warning(check: Check, forecast: Forecast, others: list[str]) -> WorkloadWar
         queues=tuple(cause.queue.subject for cause in causes),
         follow_up=FollowUp(scale=forecast.scale),
         pause_seconds=check.scaled(max(MINUTE, WINDOWS[forecast.scale] / SLICES)),
+    )
+
+
+def _during_copy(check: Check, forecast: Forecast, text: str) -> WorkloadWarning:
+    """Build the warning for a member that receives replicas. Its queues grow by the copy, so no client is blamed."""
+    if forecast.resource == DISK:
+        remedy = RemedyStep("Give that member more disk space. To see how much is left to copy", "status")
+    else:
+        remedy = RemedyStep("If the alarm lasts or returns, give that member more memory. To follow the copy", "status")
+    return WorkloadWarning(
+        KIND,
+        forecast.resource,
+        f"{text} The cluster is copying replicas to {forecast.member.node}.",
+        remedy=(remedy,),
+        member=forecast.member.node,
+        follow_up=FollowUp(scale=forecast.scale),
+        pause_seconds=check.scaled(MINUTE),
     )
 
 

@@ -68,9 +68,12 @@ class Forecast:
 
 
 def forecasts(check: Check) -> list[Forecast]:
-    """Return a forecast for each alarm that is raised or in sight, the soonest first."""
+    """Return a forecast for each alarm that is raised or in sight, the soonest first.
+
+    Of the raised alarms, those that no copy explains come first.
+    """
     in_sight = [forecast for member in check.sample.members for forecast in _of_member(check, member) if forecast]
-    return sorted(in_sight, key=lambda forecast: forecast.seconds)
+    return sorted(in_sight, key=lambda forecast: (forecast.seconds, forecast.member.node in check.sample.receiving))
 
 
 def _of_member(check: Check, member: MemberSample) -> Iterator[Forecast | None]:
@@ -111,6 +114,9 @@ def _forecast(check: Check, present: Forecast, used: int, freed_by_flush: int, l
     resource = present.resource
     member = present.member
     room = present.room
+    # What a copy or a boot takes stops growing by itself. The trends begin anew afterwards, so they never include it.
+    if member.node in check.sample.receiving or (resource == MEMORY and member.node in check.sample.settling):
+        return present if room <= 0 else None
     everything = check.trend((WarningKind.ALARM, resource, f"all {member.node}"), used, WINDOWS)
     lasting = check.trend((WarningKind.ALARM, resource, f"lasting {member.node}"), used - freed_by_flush, WINDOWS)
     if room <= 0:

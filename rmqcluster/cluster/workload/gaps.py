@@ -30,6 +30,9 @@ def unchecked(check: Check) -> tuple[Unchecked, ...]:
     gaps = list(_of_whole_kinds(check))
     if sample.down:
         gaps.append(Unchecked(_OF_MEMBERS, f"{', '.join(sorted(sample.down))} did not serve at the last check"))
+    if sample.receiving:
+        reason = f"replicas are being copied to {', '.join(sorted(sample.receiving))}"
+        gaps.append(Unchecked((WarningKind.ALARM,), reason))
     if sample.is_converting:
         gaps.append(Unchecked((WarningKind.ALARM, WarningKind.LINK), "queues are being converted"))
     for vhost in sorted(check.converting):

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import printable, rounded
 from rmqcluster.cluster.core.workload.report import Client, Subject, SubjectType
 from rmqcluster.cluster.core.workload.sample import ClientShare
 
@@ -40,7 +40,7 @@ def many(count: float, thing: str) -> str:
 
 def rate(per_second: float) -> str:
     """Format a rate, such as "0.25/s" or "1,200/s"."""
-    return f"{per_second:,.0f}/s" if per_second >= 10 else f"{per_second:.2g}/s"
+    return f"{rounded(per_second)}/s"
 
 
 def time(seconds: float) -> str:

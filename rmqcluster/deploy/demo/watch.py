@@ -18,9 +18,11 @@ from rmqcluster.base.text import Say
 from rmqcluster.broker.conf.endpoints import https
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.http import ApiClosed, ManagementClient
+from rmqcluster.cluster.control.progress_watch import ProgressWatch
 from rmqcluster.deploy.demo import layout
 from rmqcluster.deploy.demo.stamp import has_stamp
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
+from rmqcluster.deploy.rollout.survey import progress_in
 from rmqcluster.errors import BrokerUnavailable, NotRunning
 
 ANSWER_SECONDS = 2.0
@@ -98,12 +100,13 @@ def await_members(
 
     If `provisioned` is False, membership is enough, and the accounts may follow later.
 
-    Raises NotRunning, with the end of the member's log, if a supervisor exits or time runs out. It is also raised if a
-    member stays held for `held_seconds`.
+    Raises NotRunning, with the end of the member's log, if a supervisor exits, or if no boot or copy has advanced for
+    `seconds`. It is also raised if a member stays held for `held_seconds`.
     """
     began = time.monotonic()
     last_printed = dict[int, str]()  # the state that was last printed for each member
     changed_at: dict[int, float] = {}
+    watch = ProgressWatch(lambda line: say(f"{time.monotonic() - began:6.1f} s  {line}"))
 
     def unproven_members() -> dict[int, str]:
         """Return the state of each member that is not confirmed and registered yet, by its number."""
@@ -117,6 +120,8 @@ def await_members(
             has_lasted = held_seconds is not None and time.monotonic() - changed_at[number] >= held_seconds
             if has_lasted and report and report.row.get("held"):
                 raise NotRunning(f"{state.node(number).name} was started, and is held. See: {DemoCommand('status')}")
+        if first_report := next(filter(None, reports.values()), None):
+            watch.follow(progress_in(first_report.document))
         unproven = {
             number: last_printed[number] for number, report in reports.items() if not (report and report.proven)
         }
@@ -130,11 +135,9 @@ def await_members(
         refusing = [number for number in numbers if not lets_admin_in(state, state.node(number))]
         return _check_alive(state, dict.fromkeys(refusing, "a member, but the administrator cannot log in yet"))
 
-    still_missing = Retry(seconds, POLL_SECONDS).until_gone(unproven_members)
+    still_missing = Retry(seconds, POLL_SECONDS, has_advanced=watch.take_advance).until_gone(unproven_members)
     if provisioned and not still_missing:
-        still_missing = Retry(seconds - (time.monotonic() - began), LOGIN_POLL_SECONDS).until_gone(
-            unprovisioned_members
-        )
+        still_missing = Retry(seconds, LOGIN_POLL_SECONDS).until_gone(unprovisioned_members)
     # `until_gone` returns the members that were still missing at the deadline. Only the first of them is reported.
     for number, reason in still_missing.items():
         raise NotRunning(

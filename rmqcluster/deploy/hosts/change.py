@@ -8,6 +8,7 @@ from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
+from rmqcluster.cluster.control.progress_watch import ProgressWatch
 from rmqcluster.deploy.hosts import certificates, layout, preflight, redis_service, release
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
@@ -87,10 +88,20 @@ class HostsChange:
         )
 
     def await_health(self, say: Say) -> None:
-        """Give a cluster that needs no change a short time to become healthy. Raises NotReplicated if it does not."""
+        """Give a cluster that needs no change a short time to become healthy, and more while a copy or boot advances.
+
+        Raises NotReplicated if it does not.
+        """
         observer = Observer(self.platform)
         tell = changes(lambda text: say(f"  {text}"))
-        if trouble := Retry(SETTLE_SECONDS, 1.0).until_gone(lambda: tell(observer.survey().unsettled)):
+        watch = ProgressWatch(lambda line: say(f"  {line}"))
+
+        def unsettled() -> str:
+            survey = observer.survey()
+            watch.follow(survey.progress)
+            return tell(survey.unsettled)
+
+        if trouble := Retry(SETTLE_SECONDS, 1.0, has_advanced=watch.take_advance).until_gone(unsettled):
             raise NotReplicated(
                 f"there is nothing to change, but the cluster is not healthy: {trouble.rstrip('.')}. See: {STATUS}"
             )

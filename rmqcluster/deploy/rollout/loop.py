@@ -14,6 +14,7 @@ from typing import Any
 
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.retry import Retry, changes
+from rmqcluster.cluster.control.progress_watch import ProgressWatch
 from rmqcluster.cluster.core.logins import accepts_logins, keeps_clients_out
 from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK, TOO_FEW_REPLICAS
 from rmqcluster.deploy.rollout import logins, moves, planner, publishing, upgrade
@@ -37,8 +38,8 @@ from rmqcluster.deploy.rollout.results import document, last_words, refusal_code
 from rmqcluster.deploy.rollout.text import definitions_text
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused, PlatformUnavailable, RmqclusterError
 
-WAIT_SECONDS = 600.0  # how long one move may wait; enough for replicas with a backlog to catch up
-COMMAND_SECONDS = 3600.0  # the time limit of a command; long, because moving replicas copies their data
+WAIT_SECONDS = 600.0  # how long one move may wait while no copy or boot advances
+COMMAND_SECONDS = 3600.0  # the time limit of a command; it is run again if a copy has advanced meanwhile
 FAILING_SECONDS = 15.0  # how long a member's failure has to last, unless it is certain
 NOTE_SECONDS = 15.0  # how often the note is renewed while a command runs
 POLL_SECONDS = 1.0
@@ -94,6 +95,7 @@ class Rollout:
         self._observer = Observer(platform, plan.definitions)
         self._logins = LoginProbe(platform)
         self._tell = changes(lambda text: say(f"  {text}"))  # prints a text unless it repeats the last one
+        self._watch = self._new_watch()
         self._done: list[NextMove] = []  # the moves that have succeeded
         self._deployments = Counter[str]()  # how often each service was deployed
         self._begun: list[Step] = []  # the steps that were announced
@@ -111,14 +113,13 @@ class Rollout:
         OperationRefused if a step may not be taken.
         """
         self._yes = yes
-        normal_polling = Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic)
         eager_polling = Retry(POLL_SECONDS, EAGER_POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic)
         try:
             while not self._is_finished:
                 has_just_defined = bool(self._done) and isinstance(self._done[-1], Define)
                 if has_just_defined and not eager_polling.until_gone(self._turn):
                     continue
-                if blocker := normal_polling.until_gone(
+                if blocker := self._begin_wait().until_gone(
                     lambda: self._tell(self._turn()), lambda _: self._while_waiting()
                 ):
                     raise NotReplicated(
@@ -133,10 +134,24 @@ class Rollout:
                 self._observer.survey(*NO_NOTE)
             raise
 
+    def _new_watch(self) -> ProgressWatch:
+        return ProgressWatch(lambda line: self._say(f"  {line}"), self._timer.monotonic)
+
+    def _begin_wait(self) -> Retry:
+        """Begin a wait that ends once no copy or boot has advanced for `WAIT_SECONDS`."""
+        self._watch = self._new_watch()
+        return Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic, self._watch.take_advance)
+
+    def _observe(self) -> Observed:
+        """Observe the platform and the cluster, and show the progress of copies and boots."""
+        observed = self._observer.observe(*self._note)
+        self._watch.follow(observed.survey.progress)
+        return observed
+
     def _turn(self) -> str:
         """Observe once, and make the next move. Return what the rollout has to wait for, or "" after progress."""
         try:
-            observed = self._observer.observe(*self._note)
+            observed = self._observe()
             steps = planner.steps(observed)
             if steps:
                 self._begin(observed, steps)
@@ -250,7 +265,7 @@ class Rollout:
         It also goes on if `drain` refuses because queues have too few replicas: the member is then restarted undrained.
         Raises OperationRefused if `drain` or `retire` fails for a reason that waiting does not cure.
         """
-        with repeating(NOTE_SECONDS, lambda: self._observer.survey(*self._note)):
+        with repeating(NOTE_SECONDS, lambda: self._watch.follow(self._observer.survey(*self._note).progress)):
             result = self._platform.invoke(arguments, COMMAND_SECONDS)
         command = arguments[0]
         message = last_words(result)
@@ -306,7 +321,7 @@ class Rollout:
     def _roll_back(self, failing: Failing) -> str:
         """Restart a failed member as it was before, and return a sentence on the outcome.
 
-        It waits up to `WAIT_SECONDS` for the member to serve again.
+        It waits for the member to serve again, until its boot has not advanced for `WAIT_SECONDS`.
         """
         name = failing.name
         reason, _, _ = failing.why.partition("\n")
@@ -316,7 +331,7 @@ class Rollout:
         def outcome() -> str:
             """Once the member is back, remove it from the intent and describe its state. Return "" until then."""
             with suppress(PlatformUnavailable):
-                observed = self._observer.observe(*self._note)
+                observed = self._observe()
                 seat = observed.deployment.seat(name)
                 intent = observed.deployment.intent
                 member = observed.survey.member(seat.node)
@@ -331,8 +346,6 @@ class Rollout:
                     return f"{name} was rolled back, and serves again. {observed.survey.doubt}".rstrip()
             return ""
 
-        if outcome_text := Retry(WAIT_SECONDS, POLL_SECONDS, (), self._timer.sleep, self._timer.monotonic).until(
-            outcome
-        ):
+        if outcome_text := self._begin_wait().until(outcome):
             return outcome_text
         return f"{name} was rolled back, but does not serve after {WAIT_SECONDS:g} s. See: {STATUS}"

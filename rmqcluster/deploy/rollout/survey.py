@@ -13,6 +13,7 @@ from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.adoption import is_pending
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import in_words
+from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.remarks import HoldKind, NoteKind
 from rmqcluster.cluster.status.checks import founding_again
 from rmqcluster.cluster.status.claims import claims_of
@@ -22,7 +23,7 @@ from rmqcluster.cluster.status.model import MemberStatus, Sources, Status
 from rmqcluster.cluster.status.picture import Picture, picture_of
 from rmqcluster.cluster.status.single_copies import largest_in_words
 from rmqcluster.cluster.status.summary import NOT_CAUGHT_UP, summarise
-from rmqcluster.cluster.store.fields import Malformed, login_checks
+from rmqcluster.cluster.store.fields import Malformed, login_checks, progress_list
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +61,7 @@ class Survey:
     doubt: str = ""  # says what is not known about clients
     alarm_withholds_replicas: bool = False  # only replicas are `lacking`, and none is added while the alarm lasts
     is_refused_by_redis: bool = False  # Redis answers, but not to the login that the members have
+    progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -100,6 +102,7 @@ def survey_of(sources: Sources) -> Survey:
         doubt=claims_of(picture).doubt,
         alarm_withholds_replicas=status.lacking == NOT_CAUGHT_UP and _is_short_during_alarm(picture),
         is_refused_by_redis=sources.store_refuses,
+        progress=status.progress,
     )
 
 
@@ -206,6 +209,7 @@ def from_json(document: Mapping[str, Any]) -> Survey:
         "is_refused_by_redis",
     )
     optional_values = {name: document[name] for name in optional_names if name in document}
+    optional_values["progress"] = progress_in(document)
     if document.get("alarms") is not None:
         optional_values["alarms"] = tuple(document["alarms"])
     return replace(_of_older_image(Survey(members, listed, *required_values)), **optional_values)
@@ -217,6 +221,14 @@ def logins_in(document: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
         return login_checks(document.get("logins"))
     except Malformed:
         return None
+
+
+def progress_in(document: Mapping[str, Any]) -> tuple[WorkProgress, ...]:
+    """Read the copies and boots in the JSON of a survey or a status. An earlier release reports none."""
+    try:
+        return progress_list(document.get("progress"))
+    except Malformed:
+        return ()
 
 
 def from_status(document: Mapping[str, Any], lacking: str) -> Survey:

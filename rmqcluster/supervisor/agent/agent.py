@@ -26,7 +26,7 @@ from rmqcluster.cluster.core.model import (
     Stage,
 )
 from rmqcluster.cluster.core.operations import OperationKind
-from rmqcluster.cluster.core.progress import CopyTracker, Progress
+from rmqcluster.cluster.core.progress import CopyTracker, WorkProgress
 from rmqcluster.cluster.core.queues import notes as queue_notes
 from rmqcluster.cluster.core.queues import plugin_data, single_copies
 from rmqcluster.cluster.core.records import Identity, Snapshot
@@ -302,7 +302,7 @@ class Agent:
         parts.prober.settled = is_calm
         return announcement
 
-    def _follow_copies(self, observation: Observation) -> tuple[Progress, ...]:
+    def _follow_copies(self, observation: Observation) -> tuple[WorkProgress, ...]:
         """Return the progress of the copies, which only the lease holder follows."""
         if observation.lease_since is None:
             self._copies = CopyTracker()

@@ -26,6 +26,7 @@ from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.core.workload.sample import Sample
 from rmqcluster.cluster.workload.judge import Author, Moment, judge, unobserved
 from rmqcluster.cluster.workload.series import Series
+from rmqcluster.cluster.workload.settling import Settling, receiving
 from rmqcluster.errors import CommandFailed, StoreUnavailable
 from rmqcluster.supervisor.agent.journal import Journal
 
@@ -81,6 +82,7 @@ class WorkloadWatch:
         self._newest: tuple[WorkloadReport, float] | None = None  # the report, and when it was made
         self._is_plain_container = is_plain_container
         self._series = Series()  # what the rules remember of earlier samples
+        self._settling = Settling(patience)
         self._sample_at = math.inf  # when the next sample is due; never, unless this member is the one that samples
         self._events: deque[Event] = deque(maxlen=_EVENTS_KEPT)
         self._trouble = ""
@@ -100,11 +102,12 @@ class WorkloadWatch:
         if snapshot is None:
             return COPY_SECONDS
         observation = snapshot.observation
+        settling = self._settling.follow(observation)
         self._follow_lease(observation)
         self._sync_with_redis(observation)
         if self._now().monotonic >= self._sample_at:
             self._sample_at = self._now().monotonic + self._sample_seconds
-            self._sample(observation)
+            self._sample(observation, settling)
             self._sync_with_redis(observation)
         return min(COPY_SECONDS, self._sample_at - self._now().monotonic)
 
@@ -154,7 +157,7 @@ class WorkloadWatch:
         is_current = stored.author == holder != observation.me and age_seconds < 4 * self._sample_seconds
         return self._newest is not None and self._newest[0].serial > stored.serial and not is_current
 
-    def _sample(self, observation: Observation) -> None:
+    def _sample(self, observation: Observation, settling: frozenset[str]) -> None:
         """Take a sample and derive the next report from it. If none can be taken, the report says why."""
         last_report = self._newest[0] if self._newest else None
         if reason := _why_no_sample(observation):
@@ -169,7 +172,13 @@ class WorkloadWatch:
             self._adopt_report(last_report, unobserved(last_report, self._trouble, self._now(), observation.me))
             return
         self._trouble = ""
-        sample = replace(sample, is_converting=upkeep.is_converting(observation), is_changing=_is_changing(observation))
+        sample = replace(
+            sample,
+            is_converting=upkeep.is_converting(observation),
+            is_changing=_is_changing(observation),
+            receiving=receiving(observation),
+            settling=settling,
+        )
         kind = cluster_kind_of((observation.me, observation.host), is_plain_container=self._is_plain_container)
         author = Author(observation.me, kind, self._patience)
         report, self._series = judge(last_report, self._series, sample, self._now(), author)

@@ -13,7 +13,7 @@ from rmqcluster.cluster.core.certificates import WARNING_DAYS
 from rmqcluster.cluster.core.disk import DiskState
 from rmqcluster.cluster.core.links import Link
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
-from rmqcluster.cluster.core.progress import Progress
+from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.facts import leaderless, short, stalled
 from rmqcluster.cluster.core.records import SET_ASIDE, Counted, Snapshot
 from rmqcluster.cluster.core.workload.report import WarningKind, WorkloadReport
@@ -237,7 +237,7 @@ OF_LINKS: tuple[tuple[str, str, Callable[[Link], Value]], ...] = (
      lambda link: link.large_seconds),
 )
 # Metrics with one sample for each copy or long boot, which has the labels `node` and `kind`.
-OF_PROGRESS: tuple[tuple[str, str, Callable[[Progress], Value]], ...] = (
+OF_PROGRESS: tuple[tuple[str, str, Callable[[WorkProgress], Value]], ...] = (
     ("rmqcluster_progress_ratio", "How much of that copy or boot is done, from 0 to 1.", lambda work: work.ratio),
     ("rmqcluster_progress_seconds_left", "Its estimated time left, if that is known.", lambda work: work.seconds_left),
     ("rmqcluster_progress_idle_seconds", "Since it was last seen to advance.", lambda work: work.idle_seconds),

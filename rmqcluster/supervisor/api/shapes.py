@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from rmqcluster.cluster.core.bus_peers import BusPeer
 from rmqcluster.cluster.core.links import LinkFault
 from rmqcluster.cluster.core.operations import OperationKind
-from rmqcluster.cluster.core.progress import Progress
+from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.task_health import TaskState
@@ -76,7 +76,7 @@ STATUS = {
     "link_faults": [{**LinkFault.__annotations__, "text": str}],
     "set_aside": str | None,
     "clients": {"served_by": [str], "unconfirmed_logins": [str], "unconfirmed_links": [str]},
-    "progress": [{**Progress.__annotations__, "text": str}],
+    "progress": [{**WorkProgress.__annotations__, "text": str}],
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

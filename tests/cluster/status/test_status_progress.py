@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.cluster.core.progress import BOOT, COPY, Progress
+from rmqcluster.cluster.core.progress import BOOT, COPY, WorkProgress
 from rmqcluster.cluster.status.progress_text import progress_words
 from rmqcluster.cluster.status.text import status_text
 from rmqcluster.cluster.store import codec, fields
@@ -15,7 +15,7 @@ from rmqcluster.supervisor.api.page.members import card
 from tests.support.builders.status_builder import ALL, BOOTING, A, B, C, said, status, store, view
 
 GIB = 1024**3
-COPYING = Progress(C, COPY, GIB, 4 * GIB, 360, worked_seconds=120)
+COPYING = WorkProgress(C, COPY, GIB, 4 * GIB, 360, worked_seconds=120)
 STALLED = replace(COPYING, seconds_left=None, idle_seconds=130)
 LINE = "rabbit@c RECEIVING replicas: 1.0 GiB of 4.0 GiB (25%), about 6 minutes left"
 
@@ -46,10 +46,10 @@ def test_a_stalled_copy_promises_nothing_and_has_advice():
     ("work", "words"),
     [
         (STALLED, "RECEIVING replicas: 1.0 GiB of 4.0 GiB (25%), NO PROGRESS seen for 2m10s"),
-        (Progress(C, COPY, 0, None), "RECEIVING replicas: time left not known yet"),
-        (Progress(C, COPY, GIB, GIB, 10), "RECEIVING replicas: 1.0 GiB of 1.0 GiB (99%), less than a minute left"),
-        (Progress(C, BOOT, 1200, 9000, 11000), "BOOTING: 1,200 of 9,000 queues recovered, about 3 hours left"),
-        (Progress(C, "later", 1, 2, 70), "later: 50%, about a minute left"),
+        (WorkProgress(C, COPY, 0, None), "RECEIVING replicas: time left not known yet"),
+        (WorkProgress(C, COPY, GIB, GIB, 10), "RECEIVING replicas: 1.0 GiB of 1.0 GiB (99%), less than a minute left"),
+        (WorkProgress(C, BOOT, 1200, 9000, 11000), "BOOTING: 1,200 of 9,000 queues recovered, about 3 hours left"),
+        (WorkProgress(C, "later", 1, 2, 70), "later: 50%, about a minute left"),
     ],
 )
 def test_the_words(work, words):
@@ -57,7 +57,7 @@ def test_the_words(work, words):
 
 
 def test_a_member_that_boots_shows_its_boot_and_no_longer_a_copy():
-    boot = Progress(C, BOOT, 10, 9000)
+    boot = WorkProgress(C, BOOT, 10, 9000)
     announcements = {A: said(A, progress=(COPYING,)), B: said(B), C: said(C, **BOOTING, progress=(boot,))}
     assert status(store(announcements)).progress == (boot,)
 
@@ -72,7 +72,7 @@ def test_consumers_are_not_blamed_for_the_alarm_of_a_member_that_receives_replic
 
 
 def test_an_announcement_carries_terabytes_and_an_earlier_release_announces_none():
-    huge = (replace(COPYING, total=5000 * GIB), Progress(A, BOOT, 0, None))
+    huge = (replace(COPYING, total=5000 * GIB), WorkProgress(A, BOOT, 0, None))
     document = json.loads(codec.sign("key", said(A, progress=huge), None, Secret("cookie")))
     assert fields.announcement(document).progress == huge
     del document["progress"]

@@ -84,7 +84,7 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
     if helper_queues := sorted(helpers(report), key=served_by):
         text = f"conversion UNFINISHED: {_listed(map(served_by, helper_queues))}"
         if with_messages := [helper for helper in helper_queues if helper.messages]:
-            count = _many(sum(helper.messages for helper in with_messages), "message")
+            count = _message_count(sum(helper.messages for helper in with_messages))
             vhost = with_messages[0].vhost
             text += f"; helper queues hold {count}, and clients of {vhost} may be kept out so that none is overtaken"
         yield QueueNote(text, Advice("to finish it: ", CONVERT), NoteKind.CONVERTING)
@@ -223,7 +223,7 @@ def _why_withheld(replicas: list[Withheld], noun: str) -> str:
 def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNote]:
     """Yield notes about full queues, deleted queues, leftovers and dead letters."""
     full_queues = [
-        f"{queue.label} ({queue.messages} of {queue.limit} messages)"
+        f"{queue.label} ({queue.messages:,} of {queue.limit:,} messages)"
         for queue in _sorted(report)
         if queue.label in refusing
     ]
@@ -277,7 +277,7 @@ def _room(report: QueueReport, alarms: frozenset[str]) -> Iterator[QueueNote]:
     ]
     if alarms and largest:
         rows = (
-            f"{queue.label} {size_in_words(queue.size_bytes)}, {_many(queue.messages, 'message')}" for queue in largest
+            f"{queue.label} {size_in_words(queue.size_bytes)}, {_message_count(queue.messages)}" for queue in largest
         )
         yield QueueNote(f"biggest backlogs: {'; '.join(rows)}")
 
@@ -289,6 +289,11 @@ def _sorted(report: QueueReport) -> list[QueueFacts]:
 def _many(number: int, thing: str) -> str:
     """Return a number with its noun, as in "1 queue" or "2 queues"."""
     return f"{number} {thing}" + ("" if number == 1 else "s")
+
+
+def _message_count(number: int) -> str:
+    """Return a text such as "4,100,000 messages". Other counts have no commas, because old releases match them."""
+    return f"{number:,} message" + ("" if number == 1 else "s")
 
 
 def _listed(labels: Iterable[str], limit: int = 4) -> str:
@@ -305,5 +310,5 @@ def _listed(labels: Iterable[str], limit: int = 4) -> str:
         vhost, _, name = label.partition(" ")
         shown.append(name if vhost == previous_vhost else label)
         previous_vhost = vhost
-    rest = f" and {len(all_labels) - len(shown)} more" if len(all_labels) > len(shown) else ""
+    rest = f" and {len(all_labels) - len(shown):,} more" if len(all_labels) > len(shown) else ""
     return ", ".join(shown) + rest

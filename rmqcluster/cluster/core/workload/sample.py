@@ -225,3 +225,5 @@ class Sample:
     intended: object = None  # the value of the global parameter that `intended.py` reads
     is_converting: bool = False  # a conversion is under way, according to the operation record in Redis
     is_changing: bool = False  # an operation or a rollout is under way, or the accounts are yet to be created
+    receiving: frozenset[str] = frozenset()  # members to which replicas are being copied
+    settling: frozenset[str] = frozenset()  # members that have lately booted or received replicas

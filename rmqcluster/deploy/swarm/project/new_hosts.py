@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from rmqcluster.base.config import parse
+from rmqcluster.base.text import rounded
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.facts import Node
 from rmqcluster.deploy.swarm.project import preflight
@@ -39,7 +40,7 @@ def memory_warnings(stack: stack_file.Stack, nodes: Sequence[Node]) -> Iterator[
         limits = {name: _limit_on(node, service, nodes) for name, service in stack["services"].items()}
         total = sum(limits.values())
         if node.memory_bytes is not None and node.memory_bytes < total:
-            parts = ", ".join(f"{name} {limit / GIB:.3g}" for name, limit in limits.items() if limit)
+            parts = ", ".join(f"{name} {rounded(limit / GIB, 3)}" for name, limit in limits.items() if limit)
             yield (
                 f"{node.name} has {node.memory_bytes / GIB:.1f} GiB of memory, but the limits of its services add up "
                 f"to {total / GIB:.1f} ({parts}). Under load, the kernel may kill one of them. Lower BROKER_MEMORY or "

@@ -3,7 +3,7 @@
 from html import escape
 
 from rmqcluster.cluster.core.logins import keeps_clients_out
-from rmqcluster.cluster.core.progress import Progress
+from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.status.format import duration, name, shown
 from rmqcluster.cluster.status.model import MemberStatus, Status
 from rmqcluster.cluster.status.progress_text import progress_words
@@ -65,7 +65,7 @@ def _heartbeat(member: MemberStatus, status: Status, ttl_seconds: float) -> str:
     return f"heartbeat {duration(age)} ago{_bar(percent_remaining)}"
 
 
-def _progress(work: Progress) -> str:
+def _progress(work: WorkProgress) -> str:
     """Return how far a copy or a boot has come, with a bar if its size is known."""
     return escape(progress_words(work)) + ("" if work.ratio is None else _bar(100 * work.ratio))
 
