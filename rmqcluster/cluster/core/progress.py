@@ -17,6 +17,7 @@ STALLED_SECONDS = 90  # several inspections, since a copy advances in bursts
 WINDOW_SECONDS = 600.0  # an estimate uses the average rate over this long
 STEP_SECONDS = 10  # times that keep changing are rounded to this, because each change of an announcement is a write
 ESTIMATE_SECONDS_MAX = 30 * 86400
+LARGE_COPY_BYTES = 16 * 1024**2
 _ADVANCES_NEEDED = 2  # a single advance may be a burst
 _SETBACK_FACTOR = 1.2  # if the remaining work jumps by this factor, earlier samples are about other work
 
@@ -36,6 +37,11 @@ class WorkProgress:
     @property
     def is_stalled(self) -> bool:
         return self.idle_seconds >= STALLED_SECONDS
+
+    @property
+    def takes_room(self) -> bool:
+        """Whether it is a running copy that is large enough to explain a member's growing use of memory or disk."""
+        return self.kind == COPY and self.done > 0 and (self.total or 0) >= LARGE_COPY_BYTES and not self.is_stalled
 
     @property
     def ratio(self) -> float | None:

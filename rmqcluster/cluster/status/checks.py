@@ -14,7 +14,6 @@ from rmqcluster.cluster.core.differences import differences
 from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.links import REDIS
 from rmqcluster.cluster.core.model import Announcement, DiskKind
-from rmqcluster.cluster.core.progress import COPY
 from rmqcluster.cluster.core.records import FROZEN, REPLACING
 from rmqcluster.cluster.status import expiry
 from rmqcluster.cluster.status.causes import FREE_SPACE, SEE_LOG, fix_of
@@ -137,7 +136,7 @@ def store_trouble(picture: Picture) -> str:
 
 def alarm(picture: Picture) -> Iterator[Note]:
     """Report each disk or memory alarm of a broker. Consumers are not blamed while that member receives replicas."""
-    receiving = {work.node for work in picture.progress if work.kind == COPY and not work.is_stalled}
+    receiving = {work.node for work in picture.progress if work.takes_room}
     for alarm_text in picture.alarms:
         kind, _, node = alarm_text.partition(" ")
         if node in receiving:

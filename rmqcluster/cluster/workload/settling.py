@@ -2,16 +2,15 @@
 
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Purpose
-from rmqcluster.cluster.core.progress import COPY
 
 SETTLING_SECONDS = 300.0
 
 
 def receiving(o: Observation) -> frozenset[str]:
-    """Return the members to which a copy is under way, and has not stalled."""
+    """Return the members to which a large copy is under way, and has not stalled."""
     announcements = o.store.announcements.values() if o.store else ()
     progress = (work for announcement in announcements for work in announcement.progress)
-    return frozenset(work.node for work in progress if work.kind == COPY and not work.is_stalled)
+    return frozenset(work.node for work in progress if work.takes_room)
 
 
 class Settling:

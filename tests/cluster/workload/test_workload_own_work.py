@@ -47,7 +47,9 @@ def test_an_alarm_during_a_copy_blames_no_client():
     assert [gap.reason for gap in report.unchecked] == ["replicas are being copied to rabbit@a"]
 
 
-@pytest.mark.parametrize("activity", [{"broker": BrokerPhase.STARTING}, {"progress": (WorkProgress(B, COPY, 1, 2),)}])
+@pytest.mark.parametrize(
+    "activity", [{"broker": BrokerPhase.STARTING}, {"progress": (WorkProgress(B, COPY, MIB, GIB),)}]
+)
 def test_a_member_settles_for_five_minutes(activity):
     calm = holder()
     announcements = {**calm.store.announcements, B: replace(calm.store.announcements[B], **activity)}
