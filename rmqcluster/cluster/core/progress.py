@@ -41,7 +41,8 @@ class WorkProgress:
     @property
     def takes_room(self) -> bool:
         """Whether it is a running copy that is large enough to explain a member's growing use of memory or disk."""
-        return self.kind == COPY and self.done > 0 and (self.total or 0) >= LARGE_COPY_BYTES and not self.is_stalled
+        has_begun = self.done > 0 or self.worked_seconds > 0
+        return self.kind == COPY and has_begun and (self.total or 0) >= LARGE_COPY_BYTES and not self.is_stalled
 
     @property
     def ratio(self) -> float | None:
@@ -109,10 +110,12 @@ class CopyTracker:
         if inspected_at == self._inspected_at:
             return
         any_has_advanced = report.copied_at > self._copied_at
+        changed = {node for node, copy in self._copies.items() if report.copies.get(node) != copy.amounts}
         copies = {}
         for node, amounts in sorted(report.copies.items()):
             before = self._copies.get(node) or _Copy(amounts, inspected_at, inspected_at, Estimator())
-            has_advanced = any_has_advanced and amounts != before.amounts
+            # While a snapshot arrives, a copy advances without any change of the amounts.
+            has_advanced = any_has_advanced and (node in changed or not changed)
             advanced_at = inspected_at if has_advanced else before.advanced_at
             estimator = before.estimator.plus(inspected_at, max(0, amounts.total_bytes - amounts.copied_bytes))
             copies[node] = _Copy(amounts, before.first_seen_at, advanced_at, estimator)

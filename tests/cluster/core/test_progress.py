@@ -65,3 +65,18 @@ def test_a_finished_copy_is_forgotten():
     tracker.follow(QueueReport(copies={"rabbit@c": CopyProgress(1, 2)}), 1)
     tracker.follow(QueueReport(), 2)
     assert tracker.progress(2) == ()
+
+
+def test_a_snapshot_advances_without_a_change_of_the_amounts():
+    tracker = CopyTracker()
+    for now in (10, 200):
+        tracker.follow(QueueReport(copies={"rabbit@c": CopyProgress(0, SIZE)}, copied_at=now), now)
+    assert [(work.idle_seconds, work.takes_room) for work in tracker.progress(200)] == [(0, True)]
+
+
+def test_the_copy_to_one_member_does_not_hide_that_another_hangs():
+    tracker = CopyTracker()
+    for now in (10, 200):
+        copies = {"rabbit@b": CopyProgress(now, SIZE), "rabbit@c": CopyProgress(1, SIZE)}
+        tracker.follow(QueueReport(copies=copies, copied_at=now), now)
+    assert [work.is_stalled for work in tracker.progress(200)] == [False, True]

@@ -71,7 +71,9 @@ def test_consumers_are_not_blamed_for_the_alarm_of_a_member_that_receives_replic
     assert "start the consumers" in status_text(during(COPYING, f"{resource} {B}"))
 
 
-@pytest.mark.parametrize("work", [STALLED, replace(COPYING, done=0), replace(COPYING, done=10, total=1000)])
+@pytest.mark.parametrize(
+    "work", [STALLED, replace(COPYING, done=0, worked_seconds=0), replace(COPYING, done=10, total=1000)]
+)
 def test_a_copy_that_is_stalled_waiting_or_small_explains_no_alarm(work):
     assert "start the consumers" in status_text(during(work, f"memory {C}"))
 
