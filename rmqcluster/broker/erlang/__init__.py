@@ -6,10 +6,12 @@ are passed as encoded JSON (`as_json`), so the name of a queue or node can never
 """
 
 import base64
+import hashlib
 import json
 from pathlib import Path
 
 DIRECTORY = Path(__file__).parent
+COMPILED_QUEUES_MIN = 300  # from this many queues on, compiling pays for itself within a few calls
 
 # A broker drops a node that is silent for the broker's own `net_ticktime`, and by default Erlang sends a tick
 # only every 15 s. These options send four a second, which suits every broker. The wait for a silent broker is
@@ -93,6 +95,15 @@ def json_call(fun: str, *arguments: str | int) -> str:
     return json_answer(inlined(fun, *arguments))
 
 
+def compiled_if_wide(expression: str, queues_min: int = COMPILED_QUEUES_MIN) -> str:
+    """Return a complete expression with the same value, which a broker with many queues compiles and keeps.
+
+    The interpreter is slow at work for each queue. Use this only for a constant: each text becomes a module of its own.
+    """
+    module = f"rmqcluster_compiled_{hashlib.sha256(expression.encode()).hexdigest()[:12]}"
+    return f"{called(_COMPILED_IF_WIDE, COMPILE, module, quoted(expression), queues_min)}."
+
+
 def asking(fun: str, seconds: float) -> str:
     """Return a fun that takes a list of nodes and calls `fun` on each. It maps those that answer in time to answers."""
     return f"({called(_ASKING, ON_NODES, quoted(fun), round(1000 * seconds))})"
@@ -112,4 +123,5 @@ def as_json(value: object) -> str:
 COMPILE = function("compile_module")
 ON_NODES = function("on_nodes")
 _ASKING = function("asking")
+_COMPILED_IF_WIDE = function("compiled_if_wide")
 _EVALUATE = function("evaluate")

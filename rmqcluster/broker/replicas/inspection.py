@@ -39,7 +39,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from rmqcluster.broker.definitions import leftovers
-from rmqcluster.broker.erlang import ON_NODES, called, function, inlined, json_call, quoted
+from rmqcluster.broker.erlang import ON_NODES, called, compiled_if_wide, function, inlined, json_call, quoted
 from rmqcluster.broker.replicas import broker_parts, plugin_tables
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
@@ -53,7 +53,7 @@ DEADLINE_SECONDS = 40.0
 
 _ON_NODE = inlined(function("replicas/inspect_node"), called(function("streams/local_replicas")), "Leading", "Probes")
 
-EXPRESSION = json_call(
+INTERPRETED = json_call(
     function("replicas/inspect"),
     ON_NODES,
     quoted(f"fun(Leading, Probes) -> {_ON_NODE} end"),
@@ -65,6 +65,7 @@ EXPRESSION = json_call(
     MIGRATION,
     MIGRATION_REPORT,
 )
+EXPRESSION = compiled_if_wide(INTERPRETED)
 
 
 def parse(answer: object, node: str) -> QueueReport:
