@@ -59,7 +59,7 @@ def measure(rounds: int, say: Say) -> list[Row]:
         plain.form_plain()
         for turn in range(rounds):
             ours.append(_under_load(supervised, by_up))
-            theirs.append(_under_load(plain, _by_hand))
+            theirs.append(_under_load(plain, by_hand))
             say(f"round {turn + 1}/{rounds}: {ours[-1]}, without rmqcluster {theirs[-1]}")
     return _rows(ours, theirs)
 
@@ -131,7 +131,7 @@ def demo_command(cluster: Cluster, *arguments: str) -> None:
         cluster.demo = state.load(directory)
 
 
-def _by_hand(cluster: Cluster) -> None:
+def by_hand(cluster: Cluster) -> None:
     for number in cluster.numbers:
         _tool(cluster, number, "rabbitmq-upgrade", "await_online_quorum_plus_one")
         _tool(cluster, number, "rabbitmq-upgrade", "drain")
