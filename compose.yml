@@ -72,7 +72,7 @@ x-broker: &broker
     fog-network:
       aliases: [rabbitmq] # any broker, for clients
   # The health check is the image's: liveness every 5 s, which also gates the service's name.
-  stop_grace_period: 30s # Swarm starts the next task after a minute, whether or not the last one has ended
+  stop_grace_period: 55s # Swarm starts the next task after a minute, whether or not the last one has ended
   read_only: true
   cap_drop: [ALL]
   ulimits:

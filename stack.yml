@@ -25,7 +25,7 @@ x-member: &member
     RMQCLUSTER_SETUP: stack
   secrets: [mq_cookie, mq_redis_pass, mq_admin_pass, mq_app1_pass]
   networks: {default: {aliases: [rabbitmq]}} # any member, for clients
-  stop_grace_period: 30s
+  stop_grace_period: 55s
   cap_drop: [ALL]
   ulimits: {nofile: "${BROKER_NOFILE:-65536}"}
   logging: &logging {driver: json-file, options: {max-size: 10m, max-file: "3"}}

@@ -17,6 +17,7 @@ from rmqcluster.base.text import printable
 DATAGRAM_BYTES_MAX = 4096
 DATAGRAMS_PER_READ_MAX = 64
 STATUS_CHARACTERS_MAX = 200
+STOP_EXTENSION_SECONDS = 30
 PREFIX = "rmqcluster-"
 FILE_NAME = "notify"
 VIEW_FILE_NAME = "view"
@@ -93,8 +94,14 @@ class ServiceManager:
 
         This never blocks. Each message is complete in itself, so the next one makes up for one that is lost.
         """
+        self._send(f"READY=1\nWATCHDOG=1\nSTATUS={printable(status, STATUS_CHARACTERS_MAX)}")
+
+    def extend_stop(self) -> None:
+        """Ask systemd to wait for this service's stop a little longer, even if its TimeoutStopSec= has passed."""
+        self._send(f"EXTEND_TIMEOUT_USEC={STOP_EXTENSION_SECONDS * 1_000_000}")
+
+    def _send(self, message: str) -> None:
         if self._address:
-            message = f"READY=1\nWATCHDOG=1\nSTATUS={printable(status, STATUS_CHARACTERS_MAX)}"
             with suppress(OSError):
                 self._socket.sendto(message.encode("utf-8", "replace"), self._address)
 

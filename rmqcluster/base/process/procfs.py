@@ -47,6 +47,12 @@ def cpu_seconds(pid: int) -> float:
         return 0.0
 
 
+def disk_bytes(pid: int) -> int:
+    """Return how many bytes a process has read from and written to storage, or 0 if that cannot be read."""
+    counters = (line.partition(b":") for line in read_file(pid, "io").splitlines())
+    return sum(int(count) for name, _, count in counters if name in (b"read_bytes", b"write_bytes"))
+
+
 def myself() -> ProcessId:
     process = identify(os.getpid())
     assert process is not None, "/proc is not mounted for this process"

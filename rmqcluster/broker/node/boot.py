@@ -11,10 +11,12 @@ import signal
 import socket
 import threading
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.children import Child
+from rmqcluster.base.process.procfs import cpu_seconds, disk_bytes
 from rmqcluster.broker.account import monitor_password
 from rmqcluster.broker.conf import distribution, first_account, sni
 from rmqcluster.broker.conf import generated as conf
@@ -24,6 +26,8 @@ from rmqcluster.broker.node.boot_evidence import BootEvidence
 from rmqcluster.broker.node.boot_progress import BootProgress
 from rmqcluster.broker.node.output import OutputPipe
 from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership, tells_of_shortage
+from rmqcluster.broker.node.stop_progress import StopProgress
+from rmqcluster.broker.node.unclean_stop import UncleanMark
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import BrokerPhase, BrokerState, Exit, Purpose
 from rmqcluster.cluster.core.records import Boot
@@ -84,6 +88,9 @@ class RabbitProcess:
         self._was_killed = False
         self._starved_at: float | None = None  # when it last logged a lack of space, inodes, quota or descriptors
         self._progress = BootProgress()
+        self._stop_progress = StopProgress()
+        self._unclean_mark = UncleanMark(settings.paths.mnesia_base, settings.node)
+        self._was_killed_before = False
         self._exits: tuple[Exit, ...] = ()
 
     @property
@@ -105,8 +112,10 @@ class RabbitProcess:
             self._exits = ()  # the member starts over without its old data, so the earlier exits no longer matter
         self._boot = boot
         self._progress = BootProgress()
+        self._stop_progress = StopProgress()
         self._asked_to_end = self._was_ready = False
         self._was_killed = False
+        self._was_killed_before = boot.purpose is Purpose.DATA and self._unclean_mark.is_set()
         self._starved_at = None
         try:
             self._operator_settings = conf.write(self._conf_directory, self._settings, configuration)
@@ -138,6 +147,7 @@ class RabbitProcess:
     def terminate(self) -> None:
         """Send SIGTERM, which shuts the broker down cleanly in any phase."""
         self._end(signal.SIGTERM)
+        self._measure_stop()
 
     def kill(self) -> None:
         self._end(signal.SIGKILL)
@@ -168,6 +178,7 @@ class RabbitProcess:
             self.output.tail.clear()  # the output of a successful boot cannot explain a later exit
             self._enter(BrokerPhase.READY)
             self._leave_founding_vhost()
+            self._unclean_mark.set()
         elif fields.get("STOPPING") == "1":
             self._enter(BrokerPhase.STOPPING)
         elif self._phase is BrokerPhase.READY and fields.get("STATUS", "").startswith("Standing by"):
@@ -201,11 +212,14 @@ class RabbitProcess:
             where_configured = place_in_words(self._operator_settings, reason) if is_misconfigured else ""
             damage = "" if self._was_ready else damaged_file(lines, status)
             self._record_exit(status, reason + where_configured, is_misconfigured, damage)
+        if status == 0:
+            self._unclean_mark.clear()
         self._child = None
         self._enter(BrokerPhase.DOWN)
 
     def state(self) -> BrokerState:
         self._forget_old_exits()
+        self._measure_stop()
         boot = self._boot
         waits_for = self.waits_for()
         is_booting = self._phase is BrokerPhase.STARTING and not self._was_ready
@@ -224,7 +238,15 @@ class RabbitProcess:
             progressed_at=self._progress.at,
             was_starved=self._was_starved(),
             boot=None if waits_for else measured,  # a broker that waits for its peers is not recovering
+            stop_progressed_at=self._stop_progress.at,
+            was_killed_before=self._was_killed_before,
         )
+
+    def _measure_stop(self) -> None:
+        """Measure the work of a broker that is shutting down."""
+        if self._phase is BrokerPhase.STOPPING and self.pid is not None and not self._was_killed:
+            with suppress(OSError):  # without a free descriptor, the next measurement covers this time too
+                self._stop_progress.measure(self._monotonic(), cpu_seconds(self.pid), disk_bytes(self.pid))
 
     def _was_starved(self) -> bool:
         """Tell whether the broker lacked the resources for a file lately, or shortly before it exited."""

@@ -8,6 +8,7 @@ from rmqcluster.base.commands import STATUS, UP, Command
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.text import Say
+from rmqcluster.broker.node.unclean_stop import killed_in_words
 from rmqcluster.cli import rollout
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, confirm
@@ -140,9 +141,12 @@ def down(target: SshTarget, options: RunOptions) -> int:
     fleet.require_all()
     outcome = {"target": target.name, "deployed": bool(fleet.started), "removes_data": False, "done": False}
 
-    def stop(_progress: Say) -> Printout:
+    def stop(progress: Say) -> Printout:
         for unit in (layout.UNIT, layout.REDIS_UNIT):
             fleet.call(fleet.hosts, "stop", unit)
+        for name, was_killed in fleet.call(fleet.started, "was_killed", fleet.project.identity).items():
+            if was_killed:
+                progress(killed_in_words(name))
         return Printout(f"{target.name} is down; its data is kept. Back: {UP}", outcome | {"done": True})
 
     plan = Printout(f"This stops the members on {', '.join(fleet.hosts)}; their data stays.", outcome)

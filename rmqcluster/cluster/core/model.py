@@ -139,6 +139,7 @@ class Announcement:
     reaches: tuple[str, ...] | None = None  # as in its `LinkReport`; None if it measures no links
     pending_version: str | None = None  # a newly installed RabbitMQ, for which the member has to be restarted
     progress: tuple[WorkProgress, ...] = ()  # its own long boot and, from the lease holder, the copies to all members
+    was_killed_before: bool | None = None  # as in `BrokerState`; None from older releases
 
     @property
     def has_identity(self) -> bool:
@@ -265,6 +266,8 @@ class BrokerState:
     progressed_at: float = 0.0  # when its boot last advanced
     was_starved: bool = False  # it recently could not create a file, for lack of space, inodes, quota or descriptors
     boot: WorkProgress | None = None  # how far it has come, while a boot takes long
+    stop_progressed_at: float = 0.0  # when it last worked while it was shutting down; 0 if it has not
+    was_killed_before: bool = False  # the last broker that served on this disk did not finish its shutdown
 
 
 @dataclass(frozen=True, slots=True)

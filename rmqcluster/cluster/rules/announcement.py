@@ -99,6 +99,7 @@ def announcement(
         cannot_boot=_cannot_boot(o, decision),
         damage=o.disk.damage.evidence if o.disk.damage is not None else "",
         accepted_damage=upkeep.has_accepted_damage(o),
+        was_killed_before=o.broker.was_killed_before,
         disk_health=o.disk_health,
         findings=_findings(o, wiped) if holds_lease else (),
         only_copies=_only_copies(o, wiped) if holds_lease else (),

@@ -1,13 +1,14 @@
 """Rules for a broker that stops, usually because its supervisor was asked to stop.
 
-If it can, the member first moves its queue leaders away, as an operation. It then shuts its broker down cleanly. All of
-that has to fit into the *stop budget*, `Policy.stop_seconds`, near the end of which the broker is killed.
+If it can, the member first moves its queue leaders away, as an operation. It then shuts its broker down cleanly. The
+broker is killed near the end of the *stop budget*, `Policy.stop_seconds`. That budget begins anew whenever the shutdown
+makes progress, so a large broker gets all the time that its platform allows, up to `STOP_SECONDS_MAX`.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.cluster.core import evidence
+from rmqcluster.cluster.core import evidence, versions
 from rmqcluster.cluster.core.actions import ExitProcess, KillBroker, Leave, StopBroker
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.operations import OperationKind, in_words, stop_preparation_seconds
@@ -25,7 +26,9 @@ from rmqcluster.errors import ExitCode
 
 LAST_WORDS_SECONDS = 0.5  # the end of the stop budget, which the supervisor keeps for its own exit
 ASIDE_STOPPING_SECONDS = 4.0  # a stop may hang on the bad link, and clients wait until the broker has gone
-STOPPING_SECONDS = 60.0  # how long a broker may take to shut down if its supervisor was not asked to stop
+STOPPING_SECONDS = 60.0  # how long a broker may stand still in a shutdown that nobody asked its supervisor for
+METADATA_SECONDS = 32.0  # without a majority, classic queues wait 30 s for Khepri before they close their files
+STOP_SECONDS_MAX = 600.0  # ends even a busy shutdown, which may be going in circles
 
 
 def stop_requested(o: Observation) -> bool:
@@ -53,16 +56,33 @@ def stop_to_prepare(o: Observation) -> bool:
     return in_time and has_peers and not o.stop_signalled and not o.stop_prepared and not evidence.peers_are_stopping(o)
 
 
+def _has_stalled(o: Observation, began_at: float, seconds: float) -> bool:
+    """Tell whether a stop has made no progress for `seconds`, or has reached the limit for any stop."""
+    # A broker on a bad disk or link holds up the other members, so it gets no more time.
+    if not o.broker.stop_progressed_at or out_of_service(o):
+        return o.waited(began_at, seconds)
+    if _may_wait_for_metadata(o):
+        seconds += METADATA_SECONDS
+    return o.waited(max(began_at, o.broker.stop_progressed_at), seconds) or o.waited(began_at, STOP_SECONDS_MAX)
+
+
+def _may_wait_for_metadata(o: Observation) -> bool:
+    """Tell whether the broker may lack Khepri's majority, as the last one does when the whole cluster stops."""
+    serving_count = sum(peer.broker is BrokerPhase.READY for peer in evidence.others(o).values())
+    return versions.has_khepri(o.disk.flags) is not False and serving_count + 1 < evidence.majority_of(o.policy.size)
+
+
 def stop_budget_spent(o: Observation) -> bool:
     """Tell whether the stop budget is nearly used up, and the broker has not been killed yet."""
-    overdue = o.stop_asked_at is not None and o.waited(o.stop_asked_at, o.policy.stop_seconds - LAST_WORDS_SECONDS)
+    seconds = o.policy.stop_seconds - LAST_WORDS_SECONDS
+    overdue = o.stop_asked_at is not None and _has_stalled(o, o.stop_asked_at, seconds)
     return overdue and not o.stop_killed
 
 
 def broker_ended(o: Observation) -> bool:
     """Tell whether the broker is down, or not even SIGKILL has ended it within the stop budget."""
-    outlives_kill = o.stop_killed and o.stop_asked_at is not None and o.waited(o.stop_asked_at, o.policy.stop_seconds)
-    return broker_down(o) or outlives_kill
+    overdue = o.stop_asked_at is not None and _has_stalled(o, o.stop_asked_at, o.policy.stop_seconds)
+    return broker_down(o) or (o.stop_killed and overdue)
 
 
 def stops_too_long(o: Observation) -> bool:
@@ -72,7 +92,9 @@ def stops_too_long(o: Observation) -> bool:
     """
     if out_of_service(o) and o.broker.was_killed:
         return False
-    return o.waited(o.broker.since, ASIDE_STOPPING_SECONDS if is_aside(o) else STOPPING_SECONDS) or _holds_up_others(o)
+    if is_aside(o) and o.waited(o.broker.since, ASIDE_STOPPING_SECONDS):
+        return True
+    return _has_stalled(o, o.broker.since, STOPPING_SECONDS) or _holds_up_others(o)
 
 
 def _holds_up_others(o: Observation) -> bool:
@@ -112,7 +134,8 @@ def unregister_and_stop(o: Observation) -> Outcome:
 
 def kill_overdue(o: Observation) -> Outcome:
     """Kill the broker, because the stop budget is used up."""
-    within = f"{o.policy.stop_seconds:g} s"
+    assert o.stop_asked_at is not None
+    within = f"{max(o.policy.stop_seconds, round(o.now - o.stop_asked_at)):g} s"
     text = f"the broker did not stop within {within} and is killed; its disk keeps what it confirmed"
     return Outcome((KillBroker("stop budget spent"),), text, "stopping")
 

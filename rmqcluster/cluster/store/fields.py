@@ -247,7 +247,7 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short_texts: "alarms"})): "view",
     },
     {
-        flag: "drained adopting answers crash_loop cannot_boot accepted_damage",
+        flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before",
         text: "trouble held_kind origin damage pending_version",
         record(DiskHealth, {word: "state", text: "path error"}, {word: "shortage"}): "disk_health",
         word: "seen_cluster_id",

@@ -19,6 +19,7 @@ from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.table import SCHEDULER_ADDRESS, WORKER_DRAIN
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
+from rmqcluster.broker.node.unclean_stop import UncleanMark, killed_in_words
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.deploy.demo import (
     layout,
@@ -265,20 +266,25 @@ def stop(link: Path, say: Say) -> None:
     """Stop everything but keep the data, so that `up` can start it again. Raises OperationRefused without a demo."""
     demo = state.load(link)
     tasks.stop(demo, say)
-    stop_everything(demo, say)
+    running_members = [member for member in demo.nodes if member.is_up]
+    stop_everything(demo, say, node.STOP_SECONDS)
+    for member in running_members:
+        if UncleanMark(demo.node_directory(member.number) / "mnesia", member.name).is_set():
+            say(killed_in_words(member.name))
 
 
-def stop_everything(demo: DemoState, say: Say) -> None:
+def stop_everything(demo: DemoState, say: Say, member_seconds: float = STOP_SECONDS + 4) -> None:
     """End all of the demo's processes. Raises CommandFailed if one survives SIGKILL.
 
     The services for tasks stop first, and then the supervisors, which shut their brokers down. What is left of the
-    members follows, then the proxy, and finally epmd and Redis.
+    members follows, then the proxy, and finally epmd and Redis. The default for `member_seconds` suits a demo
+    whose data is about to be deleted.
     """
     proc.end(tasks.development_workers(demo) + tasks.processes(demo), term_seconds=STOP_SECONDS)
     supervisors = [member.supervisor for member in demo.nodes if member.supervisor is not None and member.is_up]
     proc.send(supervisors, signal.SIGTERM)
     proc.send(supervisors, signal.SIGCONT)  # a suspended process handles SIGTERM only once it continues
-    overdue = proc.wait_gone(supervisors, STOP_SECONDS + 4)
+    overdue = proc.wait_gone(supervisors, member_seconds)
     if overdue:
         say(f"{len(overdue)} supervisors did not stop in time and are killed")
     proc.end(overdue, term_seconds=0)

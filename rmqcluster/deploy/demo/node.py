@@ -14,6 +14,7 @@ import rmqcluster
 from rmqcluster.base.config.settings import TlsSettings
 from rmqcluster.base.process.procfs import ProcessId
 from rmqcluster.broker.conf import distribution
+from rmqcluster.cluster.rules.leaving import STOP_SECONDS_MAX
 from rmqcluster.deploy.demo import layout, plugin_ports, proc, rabbitmq, services, setups
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import (
@@ -28,7 +29,8 @@ from rmqcluster.deploy.demo.state import (
 from rmqcluster.errors import CommandFailed, ConfigurationError
 
 KILL_SECONDS = 10.0
-STOP_SECONDS = 30.0  # well above the time that a supervisor takes to stop
+STOP_SECONDS = STOP_SECONDS_MAX + 30.0  # a supervisor itself kills a broker whose shutdown stands still
+ORPHAN_SECONDS = 30.0  # for a broker that has lost its supervisor
 # The management UI is for this machine only.
 CONFIGURATION = f"management.tcp.ip = {HOST}\n"
 DISK_LIMIT_FILE = "conf.d/56-disk-limit.generated"
@@ -137,7 +139,7 @@ def stop(state: DemoState, number: int) -> None:
     supervisor = state.node(number).supervisor
     proc.end([supervisor] if supervisor else [], STOP_SECONDS)
     # What may remain is a broker whose supervisor was killed, or a supervisor whose start was never recorded.
-    if survivors := proc.end(processes(state, number), STOP_SECONDS):
+    if survivors := proc.end(processes(state, number), ORPHAN_SECONDS):
         pids = ", ".join(str(process.pid) for process in survivors)
         raise CommandFailed(f"{state.node(number).name}: still there after SIGKILL: pids {pids}")
 

@@ -28,6 +28,7 @@ from rmqcluster.base.process.privileges import BROKER_USER
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.broker.node.unclean_stop import UncleanMark
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import FileSet, digest
@@ -171,6 +172,11 @@ class Machine:
         self._systemd.stop(unit)
         if self._path(layout.UNITS / unit).exists():
             self._systemd.disable(unit)
+
+    def was_killed(self, identity: Mapping[str, str]) -> bool:
+        """Tell whether the stopped member's broker did not finish its shutdown."""
+        settings = self._settings(identity)
+        return UncleanMark(settings.paths.mnesia_base, settings.node).is_set()
 
     def remove_member(self) -> None:
         """Stop the member and delete its files. Its data stays, with the record of the cluster that it belongs to."""

@@ -7,6 +7,7 @@ it. The parameter `o` holds the reports of the platform and of the cluster, and 
 from collections.abc import Iterator
 from dataclasses import replace
 
+from rmqcluster.broker.node.unclean_stop import killed_in_words
 from rmqcluster.cluster.core.logins import SETTING
 from rmqcluster.deploy.rollout.logins import what_changed
 from rmqcluster.deploy.rollout.model import MessageCheck, MessageOutcome, Observed, Seat, Underway
@@ -47,6 +48,12 @@ def undecided(o: Observed, seat: Seat, before: Underway) -> str:
 
 
 def caveat(o: Observed, seat: Seat) -> str:
+    """Return what the operator has to be told about a member that is back, or "" if all went well."""
+    kill_notice = killed_in_words(seat.name) if o.survey.member(seat.node).was_killed_before else ""
+    return "\n".join(filter(None, (kill_notice, _message_caveat(o, seat))))
+
+
+def _message_caveat(o: Observed, seat: Seat) -> str:
     """Return what the operator has to be told if the rollout goes on without a delivered message, or else ""."""
     check = _check(o, seat)
     if check.outcome is MessageOutcome.DELIVERED:

@@ -39,6 +39,7 @@ class SurveyedMember:
     failure: str = ""  # why it will not come up by itself
     is_forgotten: bool = False  # it is held because the cluster has removed it
     logins: tuple[LoginCheck, ...] | None = None  # empty if its check is off; None if its release has none
+    was_killed_before: bool | None = None  # its previous broker did not finish its shutdown
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +180,7 @@ def _member(member: MemberStatus, picture: Picture) -> SurveyedMember:
         failure=from_member(member.held or ("" if member.running else cause)),
         is_forgotten=member.held_kind == HoldKind.FORGOTTEN,
         logins=member.logins,
+        was_killed_before=announcement.was_killed_before if announcement else None,
     )
 
 
@@ -195,7 +197,7 @@ def from_json(document: Mapping[str, Any]) -> Survey:
     Raises KeyError or TypeError if it is malformed.
     """
     rows = {node: {"is_forgotten": _is_forgotten(row["failure"]), **row} for node, row in document["members"].items()}
-    rows = {node: {**row, "logins": logins_in(row)} for node, row in rows.items()}
+    rows = {node: {"was_killed_before": None, **row, "logins": logins_in(row)} for node, row in rows.items()}
     members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
     listed = None if document["listed"] is None else tuple(document["listed"])
     required_values = (document[name] for name in ("master", "operation", "lacking", "unsettled"))

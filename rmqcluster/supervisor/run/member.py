@@ -319,7 +319,7 @@ def _run(site: Site, python: Interpreter) -> int:
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
     _follow_ticks(agent, site, [*keepers, janitor_watch, khepri_watch, login_watch])
     raise_if_stopped(site.wakeup, "before its broker was started")
-    budget = StopBudget(policy.stop_seconds, time.monotonic)
+    budget = StopBudget(policy.stop_seconds, time.monotonic, lambda: broker.state().stop_progressed_at)
     supervisor = Supervisor(
         agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
     )
@@ -440,6 +440,8 @@ def _follow_ticks(agent: Agent, site: Site, followers: list[Keeper | JanitorWatc
     def on_snapshot(snapshot: Snapshot) -> None:
         site.http.wake()
         site.systemd.alive(": ".join(filter(None, (snapshot.decision.state, snapshot.decision.reason))))
+        if snapshot.observation.stop_asked_at is not None:
+            site.systemd.extend_stop()  # The rules end a shutdown that makes no progress.
         for follower in followers:
             follower.follow(snapshot.observation)
 

@@ -7,6 +7,7 @@ from rmqcluster.base.commands import DOWN
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.deploy.swarm.deploy import drain
+from rmqcluster.deploy.swarm.deploy.stop_limits import StopLimits
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import ROLE_LABEL, STACK_LABEL, WORKER_ROLE, InUse, Missing
@@ -41,9 +42,10 @@ def down(engine: Engine, stack: str, say: Say) -> None:
     _remove(engine, worker_ids)
     drain.cut_short(engine, stack, say)
     other_ids = [service.id for service in services.values() if service.id not in worker_ids]
+    limits = StopLimits(engine, services, say)
     _remove(engine, [*other_ids, *containers.one_shots(engine, stack)])
     _say_lost(engine, stack, say)
-    _await_gone(lambda: _containers_left(engine, stack), "containers", stack, say)
+    _await_gone(lambda: _containers_left(engine, stack, limits), "containers", stack, say, limits.longest_seconds)
     _await_gone(lambda: _remove_networks(engine, stack, kept_networks), "networks", stack, say)
     engine.remove_configs(list(engine.configs(stack).values()))
     engine.remove_secrets(list(engine.secrets(stack).values()))
@@ -60,10 +62,12 @@ def _lost_hosts(engine: Engine) -> dict[str, str]:
     return {node.id: node.name for node in engine.nodes() if node.state == "down"}
 
 
-def _containers_left(engine: Engine, stack: str) -> int:
-    """Count the stack's containers that still run, on hosts that are not down."""
+def _containers_left(engine: Engine, stack: str, limits: StopLimits) -> int:
+    """Count the stack's containers that still run, on hosts that are not down, and report overdue members."""
     lost = _lost_hosts(engine)
-    return sum(task.node_id not in lost for task in engine.tasks_left(stack))
+    tasks = [task for task in engine.tasks_left(stack) if task.node_id not in lost]
+    limits.report_overdue(tasks)
+    return len(tasks)
 
 
 def _say_lost(engine: Engine, stack: str, say: Say) -> None:
@@ -85,15 +89,16 @@ def _remove_networks(engine: Engine, stack: str, kept: Collection[str]) -> int:
     return len(networks)
 
 
-def _await_gone(count_remaining: Callable[[], int], kind: str, stack: str, say: Say) -> None:
-    """Poll until `count_remaining` returns 0. Raises CommandFailed after DOWN_SECONDS."""
+def _await_gone(count_remaining: Callable[[], int], kind: str, stack: str, say: Say, grace_seconds: float = 0) -> None:
+    """Poll until `count_remaining` returns 0. Raises CommandFailed after DOWN_SECONDS plus `grace_seconds`."""
+    seconds = DOWN_SECONDS + grace_seconds
     say_once = changes(say)
-    remaining = Retry(DOWN_SECONDS, POLL_SECONDS).until_gone(
+    remaining = Retry(seconds, POLL_SECONDS).until_gone(
         count_remaining, lambda _: say_once(f"waiting until the {kind} are gone")
     )
     if remaining:
         raise CommandFailed(
-            f"{kind} of {stack} that remain after {DOWN_SECONDS:g} s: {remaining}. A host that is down? "
+            f"{kind} of {stack} that remain after {seconds:g} s: {remaining}. A host that is down? "
             "(docker node ls) Something attached to the network? (docker network inspect) Then try again",
             timed_out=True,
         )
