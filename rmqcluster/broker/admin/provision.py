@@ -201,8 +201,8 @@ class Provisioner:
         self._settling = Retry(SETTLE_SECONDS, _POLL_SECONDS, sleep=sleep, monotonic=monotonic)
 
     def glance_at_queues(self) -> QueueReport:
-        """Inspect the queues with a single quick look. A queue that is being declared or deleted may seem broken."""
-        return self._ctl.replicas.look()
+        """Inspect only the replicated queues, in one look. One that is being declared or deleted may seem broken."""
+        return self._ctl.replicas.look_at_replicas()
 
     def queues(self) -> QueueReport:
         """Inspect the queues, and add to the report how the cluster differs from its definitions.

@@ -216,6 +216,11 @@ class Replicas:
         for (kind, node, vhost), names in _grouped(steps.add[:TAKEN_AT_ONCE]).items():
             self._add(Growth(kind, node, vhost, frozenset(names)))
 
+    def look_at_replicas(self) -> QueueReport:
+        """Do as `look`, but leave out classic queues and message counts, on which a stop does not depend."""
+        answer = self._tools.read_json(inspection.REPLICAS_ONLY, deadline_seconds=inspection.DEADLINE_SECONDS)
+        return inspection.parse(answer, self._node)
+
     def prepare_stop(self, seconds: float) -> None:
         """Hand over this member's leaders of quorum queues and of Khepri before it stops, within `seconds`.
 

@@ -26,8 +26,7 @@ How the Erlang code (`erlang/replicas/inspect.erl`) gets its facts:
   delay queues feed, and that dead-letters too, is taken to be the working queue of a retry loop.
 - Of a classic queue's mirrors, only the synchronised ones count, since only they hold all messages. RabbitMQ 4 has
   neither mirrors nor the function that lists them.
-- The queues come from both `list` and `list_down`. Together these include the queues of nodes that are down, some of
-  them twice (3.10 to 4.3). Exclusive queues are left out.
+- The queues include those of nodes that are down. Exclusive queues are left out.
 - A quorum queue that is declared again has the same record as before, but Ra gives each replica a new id, so ids tell
   the two apart. A stream has a single id.
 
@@ -35,7 +34,7 @@ The same expression also fetches other facts for the report, such as the parts o
 plugins, and what was provisioned.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from rmqcluster.broker.definitions import leftovers
@@ -50,13 +49,16 @@ from rmqcluster.errors import CommandFailed
 
 # This allows for two rounds of 10 s with nodes that hang, the tool itself, and a long list on a slow machine.
 DEADLINE_SECONDS = 40.0
+_EMPTY: frozenset[Any] = frozenset()
 
-_ON_NODE = inlined(function("replicas/inspect_node"), called(function("streams/local_replicas")), "Leading", "Probes")
+_ON_NODE = inlined(
+    function("replicas/inspect_node"), called(function("streams/local_replicas")), "Leading", "Probes", "Counting"
+)
 
-INTERPRETED = json_call(
-    function("replicas/inspect"),
+_INSPECT = function("replicas/inspect")
+_ARGUMENTS = (
     ON_NODES,
-    quoted(f"fun(Leading, Probes) -> {_ON_NODE} end"),
+    quoted(f"fun(Leading, Probes, Counting) -> {_ON_NODE} end"),
     broker_parts.READ,
     plugin_tables.DEFINITION,
     leftovers.EXPRESSION,
@@ -65,7 +67,10 @@ INTERPRETED = json_call(
     MIGRATION,
     MIGRATION_REPORT,
 )
+INTERPRETED = json_call(_INSPECT, *_ARGUMENTS, "true")
 EXPRESSION = compiled_if_wide(INTERPRETED)
+# Without classic queues and message counts. It runs just before a stop, when compiling would not pay.
+REPLICAS_ONLY = json_call(_INSPECT, *_ARGUMENTS, "false")
 
 
 def parse(answer: object, node: str) -> QueueReport:
@@ -115,10 +120,10 @@ def _facts(row: Sequence[Any], classic_mark: object) -> QueueFacts:
     vhost, name, kind, durable, leader, members, online, caught_up, *more_fields, lagging, by_name = row
     replicas = _names(members), _names(online), _names(caught_up)
     # The next two fields are `behind` and `unresponsive`.
-    more_fields.append(frozenset((node, index) for node, index, _ in lagging if node in members))
-    more_fields.append(frozenset(node for node, _, is_responsive in lagging if node in members and not is_responsive))
+    more_fields.append(_frozen((node, index) for node, index, _ in lagging if node in members))
+    more_fields.append(_frozen(node for node, _, is_responsive in lagging if node in members and not is_responsive))
     named_fields = {**by_name, "on_purpose": on_purpose.is_classic_on_purpose(classic_mark, vhost, name)}
-    named_fields["ids"] = frozenset(by_name.get("ids", ()))
+    named_fields["ids"] = _frozen(by_name.get("ids", ()))
     return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more_fields, **named_fields)
 
 
@@ -130,4 +135,9 @@ def _names(value: object) -> frozenset[str]:
     """Return a JSON list of node names as a set. Raises TypeError for anything else."""
     if not isinstance(value, list):
         raise TypeError(f"{value!r} is not a list of nodes")
-    return frozenset(map(str, value))
+    return _frozen(map(str, value))
+
+
+def _frozen(items: Iterable[Any]) -> frozenset[Any]:
+    """Return the items as a set. All empty sets are one object, since they would be most of a report's memory."""
+    return frozenset(items) or _EMPTY

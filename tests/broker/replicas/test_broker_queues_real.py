@@ -1,12 +1,14 @@
 """One real broker: what its queues do at their length limit, and the recovery of a queue that has no replica left."""
 
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 
 import pytest
 from pika.exceptions import NackError
 
-from rmqcluster.broker.erlang import as_json, json_call
+from rmqcluster.broker.erlang import as_json, compiled_if_wide, json_answer, json_call
+from rmqcluster.broker.replicas import inspection
 from rmqcluster.broker.workload.sampler import Sampler
 from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import Rig, rigs
@@ -79,6 +81,34 @@ def test_the_inspection_and_the_meter_know_which_queues_refuse_publishers(rig: R
     queues = rig.ctl.replicas.queues().queues
     inspected = {queue.name: queue.limit == LIMIT for queue in queues if queue.name in expected}
     assert (inspected, wait_until(metered, PATIENCE_SECONDS, "a sample of all queues")) == (expected, expected)
+
+
+def test_an_expression_is_compiled_only_with_enough_queues(rig: Rig) -> None:
+    own_module = json_answer("element(2, erlang:fun_info(fun() -> ok end, module))")
+
+    assert rig.ctl.read_json(compiled_if_wide(own_module)) == "erl_eval"
+    assert rig.ctl.read_json(compiled_if_wide(own_module, queues_min=0)).startswith("rmqcluster_compiled_")
+
+
+def test_all_forms_of_the_inspection_agree(rig: Rig) -> None:
+    def inspected(expression: str) -> dict[str, object]:
+        report = inspection.parse(rig.ctl.read_json(expression, deadline_seconds=PATIENCE_SECONDS), rig.settings.node)
+        return {queue.name: queue for queue in report.queues if queue.name in kinds}
+
+    kinds = {"classic", "quorum", "stream"}
+    with channel(rig) as client:
+        for kind in kinds:
+            declare(client, kind, kind)
+    compiled = compiled_if_wide(inspection.INTERPRETED, queues_min=0)
+    [module] = re.findall(r"rmqcluster_compiled_\w+", compiled)
+
+    wait_until(lambda: inspected(compiled) == inspected(inspection.INTERPRETED), PATIENCE_SECONDS, "equal reports")
+    assert rig.ctl.read_json(json_answer(f"erlang:module_loaded({module})"))
+    assert inspected(compiled).keys() == kinds
+    assert inspected(inspection.REPLICAS_ONLY).keys() == {"quorum", "stream"}
+    with channel(rig) as client:
+        for kind in kinds:
+            client.queue_delete(kind)
 
 
 def test_recovery_deletes_a_queue_whose_replicas_were_all_on_lost_members(rig: Rig) -> None:

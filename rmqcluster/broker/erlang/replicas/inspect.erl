@@ -9,8 +9,9 @@
 %% - ReadProvisioned and ReadStranded: definitions/provisioned.erl and parts/stranded_queues.erl.
 %% - The names of three global parameters: the list of queues that are classic on purpose, and a migration's journal and
 %%   report.
+%% - IsFull: if it is false, classic queues and all message counts are left out.
 fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
-    OnPurposeParameter, MigrationParameter, ReportParameter) ->
+    OnPurposeParameter, MigrationParameter, ReportParameter, IsFull) ->
     _ = [code:ensure_loaded(Module) || Module <- [rabbit_nodes, rabbit_amqqueue, rabbit_policy]],
     %% Calls a function of rabbit_nodes by its new name, or by its old one on a release that lacks the new.
     ListNodes = fun(New, Old) -> case erlang:function_exported(rabbit_nodes, New, 0) of
@@ -18,8 +19,9 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
 
     %% Runs one round, and returns the answers of the nodes that gave one.
     Ask = fun(Nodes, Probe, Leading) ->
+        Arguments = [Leading, Probe, Probe andalso IsFull],
         [{Node, Replicas, Streams, Counts, Room}
-            || {Node, {Replicas, Streams, Counts, Room}} <- OnNodes(Nodes, RoundSource, [Leading, Probe], 10000)] end,
+            || {Node, {Replicas, Streams, Counts, Room}} <- OnNodes(Nodes, RoundSource, Arguments, 10000)] end,
 
     %% A follower has caught up if in the second round it has what its leader had in the first.
     FirstRound = Ask(ListNodes(list_running, all_running), false, #{}),
@@ -59,8 +61,16 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         #{name := Id} -> iolist_to_binary(Id); _ -> none end end,
     Behind = fun(Queue) ->
         maps:get(case amqqueue:get_pid(Queue) of {RaName, _} -> RaName; _ -> StreamId(Queue) end, Lagging, []) end,
-    Queues = lists:append([rabbit_amqqueue:list(VHost) ++ rabbit_amqqueue:list_down(VHost)
-        || VHost <- rabbit_vhost:list_names()]),
+
+    %% list/0 omits the stopped queues of nodes that are down. list_down/1 has them, but reads all queues per vhost.
+    VHostNames = rabbit_vhost:list_names(),
+    Records = case {IsFull, erlang:function_exported(rabbit_amqqueue, list_durable, 0)} of
+        {false, _} -> lists:flatmap(fun rabbit_amqqueue:list_by_type/1, [rabbit_quorum_queue, rabbit_stream_queue]);
+        {true, true} -> rabbit_amqqueue:list_durable() ++ rabbit_amqqueue:list();
+        {true, false} -> rabbit_amqqueue:list() ++ lists:flatmap(fun rabbit_amqqueue:list_down/1, VHostNames) end,
+    RecordsByName = maps:from_list(lists:zip(lists:map(fun amqqueue:get_name/1, Records), Records)),
+    ExistingVHosts = maps:from_list([{VHost, true} || VHost <- VHostNames]),
+    Queues = [Queue || Queue <- maps:values(RecordsByName), is_map_key(amqqueue:get_vhost(Queue), ExistingVHosts)],
     Members = ListNodes(list_members, all),
     Running = ListNodes(list_running, all_running),
     Nodes = fun(Queue) -> case maps:get(nodes, amqqueue:get_type_state(Queue), []) of
@@ -97,9 +107,10 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         ++ [rabbit_misc:r(VHost, queue, Key) || {VHost, <<>>, Key} <- DeadLetter, Key =/= null] end,
 
     {Delaying, Working} = lists:partition(IsDelayQueue, Queues),
-    {ReceiveExpired, ReceiveRejected} = {FedBy(Delaying), FedBy(Working)},
-    CollectsDeadLetters = fun(Queue, Name) -> lists:member(Name, ReceiveRejected) andalso not IsDelayQueue(Queue)
-        orelse lists:member(Name, ReceiveExpired) andalso TextSetting(Queue, <<"dead-letter-exchange">>) =:= null end,
+    ReceiveExpired = maps:from_list([{Name, true} || Name <- FedBy(Delaying)]),
+    ReceiveRejected = maps:from_list([{Name, true} || Name <- FedBy(Working)]),
+    CollectsDeadLetters = fun(Queue, Name) -> is_map_key(Name, ReceiveRejected) andalso not IsDelayQueue(Queue)
+        orelse is_map_key(Name, ReceiveExpired) andalso TextSetting(Queue, <<"dead-letter-exchange">>) =:= null end,
 
     %% Returns a queue's length limit if its overflow setting refuses publishers, and otherwise null.
     %% In a quorum queue the policy wins over the argument, and reject-publish-dlx acts as drop-head.
@@ -120,7 +131,8 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         [Ready, Bytes, Limit(Queue), CollectsDeadLetters(Queue, Name)] end,
 
     %% Tells whether a classic queue has a synchronised mirror on a running node.
-    IsMirrored = fun(Queue) -> case catch amqqueue:get_sync_slave_pids(Queue) of
+    HasMirrors = erlang:function_exported(amqqueue, get_sync_slave_pids, 1),
+    IsMirrored = fun(Queue) -> case HasMirrors andalso (catch amqqueue:get_sync_slave_pids(Queue)) of
         Mirrors when is_list(Mirrors) -> lists:any(fun(Mirror) -> lists:member(node(Mirror), Running) end, Mirrors);
         _ -> false end end,
 

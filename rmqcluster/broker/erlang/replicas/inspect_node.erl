@@ -1,11 +1,11 @@
 %% Runs one round of inspect.erl on one node. Returns {Replicas, Streams, Messages, Room}:
 %% - Replicas: {Group, RaftState, IsVoter, Term, Index, IsLive} for each running Ra server. IsLive may be `unknown`.
 %% - Streams: the argument, which is the result of streams/local_replicas.erl.
-%% - Messages: {QueueName, {Ready, Unacknowledged, Bytes}} for each queue that has any.
+%% - Messages: {QueueName, {Ready, Unacknowledged, Bytes}} for each queue that has any, if CountsMessages is true.
 %% - Room: the free disk space and the used memory, each with its limit.
 %% In the second round Probe is true, so each replica is pinged. Leaders then maps each Raft group to the {Term, Node,
 %% Index} that its leader had in the first round.
-fun(Streams, Leaders, Probe) ->
+fun(Streams, Leaders, Probe, CountsMessages) ->
     _ = code:ensure_loaded(ra),
     HasKeyMetrics = erlang:function_exported(ra, key_metrics, 1),
     States = [Row || Row <- ets:tab2list(ra_state), is_pid(whereis(element(1, Row)))],
@@ -66,7 +66,8 @@ fun(Streams, Leaders, Probe) ->
         [{_, Infos, _}] -> proplists:get_value(message_bytes, Infos, 0);
         _ -> 0 end end,
 
-    Counts = case catch ets:tab2list(queue_coarse_metrics) of Rows when is_list(Rows) -> Rows; _ -> [] end,
+    Counts = case CountsMessages andalso (catch ets:tab2list(queue_coarse_metrics)) of
+        Rows when is_list(Rows) -> Rows; _ -> [] end,
     Number = fun(Get) -> case catch Get() of Value when is_number(Value) -> Value; _ -> null end end,
 
     {[Replica(Row, At) || {Row, At} <- Positions],
