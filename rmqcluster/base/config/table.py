@@ -88,8 +88,8 @@ SETTLE = _policy.shown("RMQCLUSTER_SETTLE_SECONDS", "10", parse.seconds(0, 86400
 """how long the cluster must be stable before queue leaders are rebalanced, and before accounts are created while a
 member is missing"""
 STOP = _policy.shown("RMQCLUSTER_STOP_SECONDS", "8", parse.seconds(0.5, 600), services=MEMBERS)
-"""how long a clean stop may take, including moving the queue leaders; keep it below the container's stop grace
-period"""
+"""how long a stop may go on without progress, including moving the queue leaders; keep it below the container's stop
+grace period"""
 FROZEN = _policy.shown("RMQCLUSTER_FROZEN_SECONDS", "60", parse.seconds(0, 86400), services=MEMBERS)
 """how long a broker may stay unresponsive after a serving majority has given it up, before it is restarted; at least
 the grace period, or 0 for never"""

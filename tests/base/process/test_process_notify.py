@@ -100,3 +100,10 @@ def test_a_systemd_that_does_not_read_or_is_gone_does_not_hold_up_the_loop(tmp_p
                 systemd.alive("unread")
 
             assert listener.recv(100).endswith(b"STATUS=unread")
+
+
+def test_systemd_is_asked_to_wait_for_a_stop(notify: NotifySocket) -> None:
+    with closing(ServiceManager({"NOTIFY_SOCKET": str(notify.path)})) as systemd:
+        systemd.extend_stop()
+
+    assert notify.read() == [{"EXTEND_TIMEOUT_USEC": "30000000"}]

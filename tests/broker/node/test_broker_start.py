@@ -168,3 +168,31 @@ def test_a_shortage_explains_only_an_exit_that_follows_it_soon(bench, runs_on_se
     bench.process.on_exit(1)
     bench.now += 10 * SHORTAGE_SECONDS
     assert bench.process.state().was_starved is is_remembered
+
+
+@pytest.mark.parametrize(
+    ("core_share", "bytes_per_second", "progressed_at"), [(0.15, 0, 108.0), (0.01, 300_000, 108.0), (0.02, 4096, 0.0)]
+)
+def test_a_shutdown_advances_while_the_broker_works(bench, monkeypatch, core_share, bytes_per_second, progressed_at):
+    monkeypatch.setattr("rmqcluster.broker.node.boot.cpu_seconds", lambda _pid: core_share * min(bench.now, 110))
+    monkeypatch.setattr("rmqcluster.broker.node.boot.disk_bytes", lambda _pid: bytes_per_second * min(bench.now, 110))
+    bench.process.start(FOUND)
+    bench.process.terminate()
+    for _ in range(40):
+        bench.now += 0.5
+        state = bench.process.state()
+
+    assert state.stop_progressed_at == progressed_at
+
+
+def test_a_boot_knows_whether_the_last_broker_was_killed(bench):
+    (bench.root / "rmqcluster" / "one@localhost").mkdir(parents=True)
+    answers = []
+    for status in (0, -SIGKILL, 0, 0):
+        bench.process.start(Boot(Purpose.DATA, "c"))
+        bench.process.on_notify({"READY": "1"})
+        answers.append(bench.process.state().was_killed_before)
+        bench.process.terminate()
+        bench.process.on_exit(status)
+
+    assert answers == [False, False, True, False]

@@ -9,6 +9,7 @@ from rmqcluster.base.config.policy import Policy
 from rmqcluster.cluster.core import actions as act
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.leaving import STOP_SECONDS_MAX
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import (
     ALL,
@@ -102,3 +103,25 @@ def test_120_leaves_a_third_of_a_long_budget_for_the_shutdown():
 
     fires(116, after(39.0))
     fires(120, after(40.0), act.Leave, act.StopBroker)
+
+
+def shutting_down(seconds, idle_seconds, **changes):
+    state = replace(broker(STOPPING), since=NOW - seconds, stop_progressed_at=NOW - idle_seconds)
+    return replace(serving(stop_asked_at=NOW - seconds, stop_signalled=True), broker=state, **changes)
+
+
+def test_130_spares_a_shutdown_for_as_long_as_it_advances():
+    fires(140, shutting_down(300.0, 7.0))
+    fires(130, shutting_down(300.0, 7.5), act.KillBroker)
+    fires(140, shutting_down(300.0, 7.5, stop_killed=True))
+    fires(130, shutting_down(STOP_SECONDS_MAX, 1.0), act.KillBroker)
+
+
+def test_130_lets_the_last_broker_wait_for_khepri():
+    fires(140, shutting_down(50.0, 35.0, store=None))
+    fires(130, shutting_down(50.0, 40.0, store=None), act.KillBroker)
+
+
+def test_149_spares_a_shutdown_for_as_long_as_it_advances():
+    fires(150, shutting_down(300.0, 59.0, stop_asked_at=None))
+    fires(149, shutting_down(300.0, 60.0, stop_asked_at=None), act.KillBroker)

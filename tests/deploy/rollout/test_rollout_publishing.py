@@ -191,3 +191,15 @@ def test_a_restart_without_an_edit_waits_for_those_replicas():
     with pytest.raises(NotReplicated, match="a replica is missing"):
         world.up()
     assert world.restarted == []
+
+
+def test_a_rollout_names_the_member_whose_broker_was_killed():
+    class KillingWorld(PublishingWorld):
+        def _survey(self):
+            survey = super()._survey()
+            members = {name: replace(row, was_killed_before=name == node("m2")) for name, row in survey.members.items()}
+            return replace(survey, members=members)
+
+    world = KillingWorld("delivered", "delivered-too")
+    world.up()
+    assert world.count("was killed") == world.count("m2: its broker was killed") == 1

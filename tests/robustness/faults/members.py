@@ -9,6 +9,7 @@ from threading import Event
 
 from rmqcluster.base.process.procfs import identify
 from rmqcluster.client.topology import through_any
+from rmqcluster.cluster.rules.leaving import METADATA_SECONDS
 from tests.robustness.scene import SOON_SECONDS, Scene
 from tests.support.common import PATIENCE_SECONDS, never, wait_until
 
@@ -86,7 +87,9 @@ def _stop(scene: Scene, *nodes: str) -> None:
     scene.may_restart(*nodes)
     began = time.monotonic()
     assert scene.driver.stop(*nodes) == [0] * len(nodes)
-    assert time.monotonic() - began < STOP_SECONDS + scene.driver.overhead_seconds
+    # The last of several has no majority, so its classic queues may wait for Khepri.
+    seconds = STOP_SECONDS if len(nodes) == 1 else 2 * STOP_SECONDS + METADATA_SECONDS
+    assert time.monotonic() - began < seconds + scene.driver.overhead_seconds
 
 
 def b4_h1_all_members_and_redis_are_killed(scene: Scene) -> None:

@@ -390,3 +390,13 @@ def test_a_budget_is_shared_out() -> None:
     assert budget.share(1.0) == 1.0
     now = 200.0
     assert budget.share(60.0) == SHARE_SECONDS_MIN
+
+
+def test_a_long_shutdown_leaves_time_for_the_last_writes() -> None:
+    now = 100.0
+    budget = StopBudget(8.0, lambda: now, progressed_at=lambda: 150.0)
+    budget.begin()
+    now = 153.0
+    assert budget.share(1.0) == 1.0
+    now = 158.0
+    assert budget.share(1.0) == SHARE_SECONDS_MIN

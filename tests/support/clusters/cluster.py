@@ -161,7 +161,7 @@ class Cluster:
         for number in numbers or self.numbers:
             os.kill(self.supervisor_pid(number), signal.SIGTERM)
 
-    def exit_code(self, number: int, seconds: float = 30) -> int:
+    def exit_code(self, number: int, seconds: float = PATIENCE_SECONDS) -> int:
         """Wait until the supervisor has ended by itself; its exit code, minus the signal that ended it."""
         pid = self.supervisor_pid(number)
         if number not in self._exit_codes:
