@@ -6,7 +6,7 @@ moves messages through an account and an exchange of its own.
 
 from uuid import NAMESPACE_OID, uuid5
 
-from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, cache_last
 from rmqcluster.cluster.core.remarks import NoteKind
 
 # The notes that are to be expected during a conversion, which suspends some queues, and that pass with it.
@@ -27,6 +27,7 @@ def helper_name(queue: str) -> str:
     return f"{PREFIX}{uuid5(NAMESPACE_OID, queue).hex[:12]}.{beginning}"
 
 
+@cache_last
 def helpers(report: QueueReport) -> list[QueueFacts]:
     """Return the helper queues that an inspection has found."""
     return [queue for queue in report.queues if queue.name.startswith(PREFIX)]
