@@ -33,6 +33,7 @@ from bench import (
     steal,
     tasks,
     watching,
+    wide,
 )
 from bench.rivals import Say
 from bench.table import Row, report
@@ -72,6 +73,7 @@ GROUPS = {
     "healing": Group(LOSS, "Healing", healing.measure, 3, "rounds"),
     "pause": Group(LOSS, "What a publisher sees", pause.measure, 10, "kills of each"),
     "rollout": Group(CHANGES, "A rolling change", rollout.measure, 3, "rounds of each"),
+    "wide": Group(CHANGES, "Thousands of classic queues", wide.measure, 10_000, "queues"),
     "ssh": Group(CHANGES, "A rolling restart over ssh", over_ssh.measure, 2, "rounds of each", over_ssh.version),
     "rotation": Group(CHANGES, "A cookie rotation", rollout.measure_rotations, 5, "rotations"),
     "conversion": Group(CHANGES, "A conversion", conversion.measure, 5, "conversions"),
