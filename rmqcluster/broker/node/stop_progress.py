@@ -24,6 +24,8 @@ class StopProgress:
             if seconds < PERIOD_SECONDS:
                 return
             has_computed = cpu_seconds - cpu_seconds_before >= CORE_SHARE_MIN * seconds
-            if has_computed or disk_bytes - disk_bytes_before >= BYTES_PER_SECOND_MIN * seconds:
+            # A broker with few queues needs little work to reach its first wait. Only a frozen one does none.
+            has_begun = not self.at and cpu_seconds > cpu_seconds_before
+            if has_begun or has_computed or disk_bytes - disk_bytes_before >= BYTES_PER_SECOND_MIN * seconds:
                 self.at = began_at
         self._period_start = (now, cpu_seconds, disk_bytes)

@@ -69,7 +69,8 @@ def _has_stalled(o: Observation, began_at: float, seconds: float) -> bool:
 def _may_wait_for_metadata(o: Observation) -> bool:
     """Tell whether the broker may lack Khepri's majority, as the last one does when the whole cluster stops."""
     serving_count = sum(peer.broker is BrokerPhase.READY for peer in evidence.others(o).values())
-    return versions.has_khepri(o.disk.flags) is not False and serving_count + 1 < evidence.majority_of(o.policy.size)
+    lacks_majority = serving_count + 1 < evidence.majority_of(o.policy.size)
+    return lacks_majority and o.broker.was_ready and versions.has_khepri(o.disk.flags) is not False
 
 
 def stop_budget_spent(o: Observation) -> bool:

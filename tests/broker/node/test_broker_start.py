@@ -171,7 +171,8 @@ def test_a_shortage_explains_only_an_exit_that_follows_it_soon(bench, runs_on_se
 
 
 @pytest.mark.parametrize(
-    ("core_share", "bytes_per_second", "progressed_at"), [(0.15, 0, 108.0), (0.01, 300_000, 108.0), (0.02, 4096, 0.0)]
+    ("core_share", "bytes_per_second", "progressed_at"),
+    [(0.15, 0, 108.0), (0.01, 300_000, 108.0), (0.02, 4096, 100.0), (0, 0, 0.0)],
 )
 def test_a_shutdown_advances_while_the_broker_works(bench, monkeypatch, core_share, bytes_per_second, progressed_at):
     monkeypatch.setattr("rmqcluster.broker.node.boot.cpu_seconds", lambda _pid: core_share * min(bench.now, 110))

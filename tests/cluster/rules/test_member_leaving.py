@@ -106,7 +106,7 @@ def test_120_leaves_a_third_of_a_long_budget_for_the_shutdown():
 
 
 def shutting_down(seconds, idle_seconds, **changes):
-    state = replace(broker(STOPPING), since=NOW - seconds, stop_progressed_at=NOW - idle_seconds)
+    state = replace(broker(STOPPING), since=NOW - seconds, was_ready=True, stop_progressed_at=NOW - idle_seconds)
     return replace(serving(stop_asked_at=NOW - seconds, stop_signalled=True), broker=state, **changes)
 
 
