@@ -16,7 +16,7 @@ from pathlib import Path
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.account import MONITOR_TAGS, MONITOR_USER
-from rmqcluster.broker.conf import failure_detector, limits, listeners, overrides, plugins, tick_time
+from rmqcluster.broker.conf import failure_detector, limits, listeners, overrides, plugins, tick_time, write_ahead_log
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import is_tls_alone
 from rmqcluster.broker.conf.operator_conf import ENCODING, ConfSetting, advanced_file, find, needs_cleaning, read_text
@@ -166,11 +166,11 @@ def _versioned(version: str | None, settings: Settings) -> list[str]:
     return lines
 
 
-def write(directory: Path, settings: Settings, content: str) -> tuple[ConfSetting, ...]:
+def write(directory: Path, settings: Settings, content: str, version: str | None = None) -> tuple[ConfSetting, ...]:
     """Recreate `directory` with the broker's configuration files, and return the operator's settings that were kept.
 
-    `content` is the result of `render`. Only this user can read the directory. `enabled_plugins` and `advanced.config`
-    are copied too, if RabbitMQ could not read them in the encoding or with the line endings that they have.
+    `content` is the result of `render` for this `version`. Only this user can read the directory. `enabled_plugins` and
+    `advanced.config` are copied too, if RabbitMQ could not read them in their encoding or with their line endings.
 
     Raises ConfigurationError for what the operator has to correct, and OSError if a file cannot be written.
     """
@@ -185,6 +185,7 @@ def write(directory: Path, settings: Settings, content: str) -> tuple[ConfSettin
     content = overrides.applied(kept, completed(content, settings, kept))
     limit_lines = limits.generated(kept, settings.paths.mnesia_base, settings.members_per_host)
     content += "".join(f"{line}\n" for line in limit_lines)
+    content += write_ahead_log.generated(kept, version, limits.memory_share(settings.members_per_host))
     write_file(directory / GENERATED, content.encode())
     return kept
 

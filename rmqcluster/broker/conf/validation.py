@@ -88,7 +88,7 @@ def _ask_rabbitmq(
     if scripts.version is not None:
         with findings.collecting(of_plugins=True):
             plugin_list.check_versions(settings.paths.enabled_plugins, installed, scripts.version)
-    kept = conf.write(directory / "conf.d", settings, review.generated(settings, scripts.version))
+    kept = conf.write(directory / "conf.d", settings, review.generated(settings, scripts.version), scripts.version)
     # The parser gets the broker's environment, because a value may refer to one of its variables. The variables
     # with Erlang flags are removed, because they could make this VM open a port.
     environment = broker_environment(settings, inherited, directory / "conf.d", None)

@@ -118,7 +118,9 @@ class RabbitProcess:
         self._was_killed_before = boot.purpose is Purpose.DATA and self._unclean_mark.is_set()
         self._starved_at = None
         try:
-            self._operator_settings = conf.write(self._conf_directory, self._settings, configuration)
+            self._operator_settings = conf.write(
+                self._conf_directory, self._settings, configuration, self.scripts.version
+            )
             first_account.write(self._conf_directory, self._settings, boot, self._operator_settings)
             inherited = self.scripts.first_on_path(self._inherited)
             environment = broker_environment(self._settings, inherited, self._conf_directory, self._notify_socket)
