@@ -23,13 +23,14 @@ NEWEST: Series = (4, 3)  # the newest series that this release of rmqcluster kno
 # fence depends on how each protocol logs in. Raise this when tests/operate/conversion passes on the new series.
 # In 4.4, STOMP is to have no channels.
 NEWEST_FENCED: Series = (4, 3)
-# The features that depend on RabbitMQ's internals, each with the newest series on which it runs. The first four
+# The features that depend on RabbitMQ's internals, each with the newest series on which it runs. The first five
 # are the janitor's.
 _RUNS_UP_TO: dict[str, Series] = {
     "removing a lost member's temporary queues": NEWEST,
     "disconnecting clients that would wait for ever": NEWEST,
     "dropping the link to a frozen broker early": NEWEST,
     "keeping leaders on a slow link": NEWEST,
+    "limiting the memory of a copy": NEWEST,
     "checking an upgrade's requirements": NEWEST,
     "moving messages inside the broker": NEWEST,
     "converting queues": NEWEST_FENCED,

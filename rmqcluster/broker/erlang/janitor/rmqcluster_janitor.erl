@@ -13,6 +13,7 @@
 %% - `namesakes` protects the durable queues that have taken the name of a removed queue.
 %% - `raft` ends the broker if its Raft systems crash.
 %% - `sockets` finds the connections that were closed while it was cut off.
+%% - `window` keeps its deep quorum queues from flooding a member that catches up.
 %%
 %% This module also has the functions that the jobs share.
 -module(rmqcluster_janitor).
@@ -134,7 +135,7 @@ loop(Jobs) ->
             attempt(fun rmqcluster_janitor_clients:report/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
             PeerJobs = [{Job, Node} || Job <- [peer, link, backlog, leaders], Node <- Peers],
-            Missing = [raft, orphans, namesakes, sockets, {leaders, node()} | PeerJobs] -- maps:values(Jobs),
+            Missing = [raft, orphans, namesakes, sockets, window, {leaders, node()} | PeerJobs] -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));
@@ -148,6 +149,7 @@ loop(Jobs) ->
 run(raft) -> rmqcluster_janitor_raft:watch();
 run(orphans) -> rmqcluster_janitor_orphans:watch();
 run(sockets) -> rmqcluster_janitor_sockets:watch();
+run(window) -> rmqcluster_janitor_window:watch();
 run(namesakes) -> register(rmqcluster_janitor_namesakes, self()), rmqcluster_janitor_namesakes:watch(#{});
 run({backlog, Node}) -> rmqcluster_janitor_backlog:watch(Node);
 run({leaders, Node}) -> rmqcluster_janitor_leaders:watch(Node);
