@@ -18,19 +18,21 @@ from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.broker.replicas import disks, federation, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
 from rmqcluster.cluster.core.queues import churn, facts, growth
-from rmqcluster.cluster.core.queues.facts import Growth, Move, QueueFacts, QueueHistory, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.copies import CopyHistory
+from rmqcluster.cluster.core.queues.facts import Move, QueueFacts, QueueHistory, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.pacing import CopyTurns
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
 T = TypeVar("T")
 
-GROW_SECONDS = 240.0  # for adding all missing replicas; less than the deadline of the operation
+GROW_SECONDS = 30.0  # After this, `grow` leaves the rest to its next call, so that the status stays current.
 GROW_COMMAND_SECONDS = 60.0
-FORGET_SECONDS = 100.0  # After this, `forget` starts no further round of removals.
+FORGET_SECONDS = 100.0  # how long `forget` goes on without removing anything
 FORGET_COMMAND_SECONDS = 100.0
 SHRINK_SECONDS = 100.0
 DRAIN_SECONDS = 100.0  # A drain stops the replicas one after the other.
-MOVE_SECONDS = 60.0
+MOVE_SECONDS = 60.0  # for one command, and how long a rebalance goes on without getting closer to its end
 REPAIRED_SECONDS = 30.0  # for a stream's replicas to start once the stream coordinator has moved
 PACED_SECONDS = 5.0  # the most time that waiting for elections adds to a round of moves, however many there are
 NAMES_AT_ONCE = 200  # how many queues one command can handle within its deadline
@@ -39,6 +41,7 @@ NAMES_AT_ONCE = 200  # how many queues one command can handle within its deadlin
 GROWN_AT_ONCE = 25
 TAKEN_AT_ONCE = 50  # the most replicas that are added, and the most that are removed, between two inspections
 _POLL_SECONDS = 0.5
+_LISTERS_NAMED = 8
 # How long `grow` waits for any progress. On 4.3, replicas that are catching up delay the next ones.
 _PROGRESS_SECONDS = 20.0
 
@@ -91,14 +94,15 @@ class Replicas:
         self._monotonic = monotonic
         self._within = partial(Retry, every=_POLL_SECONDS, sleep=sleep, monotonic=monotonic)
         self._history = QueueHistory()
+        self._copies = CopyHistory()
         self._ages = churn.QueueAges()
 
     def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS, *, with_disks: bool = False) -> QueueReport:
         """Inspect all queues: return their replicas, their leaders, and which replicas have caught up.
 
         A look at the queues takes one call, however many there are, and is repeated while a fault is in doubt. Another
-        call measures the disks if a replica is missing, crashed or damaged, or if `with_disks` asks for it. The stream
-        coordinator is asked only while a stream lacks its writer or a replica on a running member.
+        call measures the disks if a replica is missing, being copied, crashed or damaged, or if `with_disks` asks for
+        it. The stream coordinator is asked only while a stream lacks its writer or a replica on a running member.
         """
         report = self._ages.judge(self._confirmed_report(deadline_seconds), self._monotonic())
         if any(queue.is_interrupted_stream(report.running) for queue in report.queues):
@@ -106,14 +110,17 @@ class Replicas:
                 expression = stream_coordinator.lost_actions(report.running)
                 answer = self._tools.read_json(expression, deadline_seconds=stream_coordinator.DEADLINE_SECONDS)
                 report = stream_coordinator.with_lost_actions(report, answer)
-        report = self._history.judge(report, self._monotonic())
         with_disks = with_disks or any(part.has_crashed or part.evidence for part in report.down_parts)
+        with_disks = with_disks or self._copies.needs_disks(report, self._monotonic())
         # Until the disks are measured, every missing replica counts as withheld for lack of room.
         if with_disks or growth.withheld(report, self._default_target):
             with suppress(CommandFailed):  # The free space then stays unknown, which the status reports.
                 answer = self._tools.read_json(disks.EXPRESSION, deadline_seconds=disks.DEADLINE_SECONDS)
-                return replace(report, disks=disks.parse(answer, self._node))
-        return report
+                report = replace(report, disks=disks.parse(answer, self._node))
+        now = self._monotonic()
+        report = self._history.judge(self._copies.judge(report, now), now)
+        planned = self._growth(report)
+        return self._copies.with_totals(report, (*planned.starting, *planned.waiting))
 
     def look(self, deadline_seconds: float = inspection.DEADLINE_SECONDS) -> QueueReport:
         """Ask the brokers for their queues once. A queue that is just being declared or deleted seems broken."""
@@ -134,33 +141,43 @@ class Replicas:
     def grow(self) -> None:
         """Add the replicas that queues lack, on running members that are not drained and have room.
 
-        A replica for which there is no such member stays missing, without an error. Replicas that an interrupted
-        `forget` has left on former members are removed first, because they count as voters. Raises CommandFailed if it
-        stops making progress, or takes longer than GROW_SECONDS.
+        It does not wait for any copy. A replica stays missing, without an error, if there is no such member, if it has
+        to wait for its turn, or if GROW_SECONDS were spent on others. Replicas that an interrupted `forget` has left on
+        former members are removed first, because they count as voters. Raises CommandFailed if it stops making
+        progress.
         """
-        deadline = self._monotonic() + GROW_SECONDS
-        most_placed = None
+        report = self.queues()
         progress_at = self._monotonic()
-        while True:
-            report = self.queues()
-            usable = report.running - report.drained
-            missing_count = growth.missing_count(report, usable, self._default_target)
-            if missing_count == 0:
-                return
-            now = self._monotonic()
-            # Measure progress by the replicas that exist. The number of missing ones need not fall, because
-            # further replicas become due as earlier ones are done.
-            placed = sum(len(queue.members & report.members) for queue in report.queues) - len(facts.strays(report))
-            if most_placed is None or placed > most_placed:
-                most_placed = placed
-                progress_at = now
-            if now >= deadline or now - progress_at >= _PROGRESS_SECONDS:
+        ends_at = progress_at + GROW_SECONDS
+        placed_before = _placed(report)
+        most_placed = placed_before
+        while missing_count := growth.missing_count(report, report.running - report.drained, self._default_target):
+            if self._monotonic() - progress_at >= _PROGRESS_SECONDS:
+                self._pass_turn_on(report)
                 raise CommandFailed(f"{missing_count} replicas of queues could not be added yet")
             for node in sorted({stray for _, stray in facts.strays(report)}):
                 self._take_off(report, node, delete=False)
-            for replicas in growth.missing(report, usable, self._default_target):
+            for replicas in _chunks(self._growth(report).starting, GROWN_AT_ONCE):
+                if self._monotonic() >= ends_at and _placed(self.look()) > placed_before:
+                    return
                 self._add(replicas)
             self._sleep(_POLL_SECONDS)
+            report = self.queues()
+            if _placed(report) > most_placed:
+                most_placed = _placed(report)
+                progress_at = self._monotonic()
+
+    def _growth(self, report: QueueReport) -> growth.GrowthPlan:
+        return growth.plan(report, report.running - report.drained, self._default_target)
+
+    def _pass_turn_on(self, report: QueueReport) -> None:
+        """Begin the next copy that waits behind replicas which cannot be added. Those would keep its turn for ever."""
+        turns = CopyTurns(report)
+        for queue, node in self._growth(report).waiting:
+            if turns.is_free(node):
+                self._add([(queue, node)])
+                if _placed(self.look()) > _placed(report):
+                    return
 
     def rebalance(self, seen: QueueReport | None = None) -> None:
         """Spread the leaders of quorum queues over the running members that are not drained.
@@ -182,7 +199,7 @@ class Replicas:
             first_report = first_report or report
             return churn.moves_left(first_report, report)
 
-        if moves := self._within(MOVE_SECONDS).until_gone(remaining_moves, self._move):
+        if moves := self._while_shrinking(MOVE_SECONDS, remaining_moves, self._move):
             raise CommandFailed(f"queues whose leaders did not move: {len(moves)}, {moves[0].name} first")
 
     def repair_streams(self, seen: QueueReport) -> None:
@@ -213,8 +230,7 @@ class Replicas:
             else:
                 expression = json_call(_REMOVE_STREAMS, as_json(node), as_json(vhost), as_json(names))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
-        for (kind, node, vhost), names in _grouped(steps.add[:TAKEN_AT_ONCE]).items():
-            self._add(Growth(kind, node, vhost, frozenset(names)))
+        self._add(steps.add[:TAKEN_AT_ONCE])
 
     def look_at_replicas(self) -> QueueReport:
         """Do as `look`, but leave out classic queues and message counts, on which a stop does not depend."""
@@ -261,12 +277,11 @@ class Replicas:
         is searched for and removed again. Queues whose only replica was on the node are deleted, just as RabbitMQ
         deletes its classic queues. The caller must have the operator's consent for that.
         """
-        ends_at = self._monotonic() + FORGET_SECONDS
         ignored_kinds = (QueueKind.CLASSIC, QueueKind.STREAM) if leave_streams else (QueueKind.CLASSIC,)
         command_error = ""
         first_report = self.queues()
         if node in first_report.members:
-            self._remove_stopped_replicas(first_report, node, ends_at)
+            self._remove_stopped_replicas(first_report, node)
             try:
                 self._tools.run("rabbitmqctl", "forget_cluster_node", node, deadline_seconds=FORGET_COMMAND_SECONDS)
             except CommandFailed as error:
@@ -280,14 +295,14 @@ class Replicas:
             queue_labels = [
                 queue.label for queue in report.queues if queue.kind not in ignored_kinds and node in queue.members
             ]
-            return [(lister, report) for lister in (*self._listing(node), *queue_labels[:4])]
+            return [(lister, report) for lister in (*self._listing(node), *queue_labels)]
 
         # The members learn of the removal one by one, so this may take several rounds.
-        remaining = self._within(ends_at - self._monotonic()).until_gone(
-            listing, lambda listings: self._take_off(listings[0][1], node, delete=True)
+        remaining = self._while_shrinking(
+            FORGET_SECONDS, listing, lambda listings: self._take_off(listings[0][1], node, delete=True)
         )
         if remaining:
-            listers = ", ".join(lister for lister, _ in remaining)
+            listers = listed(tuple(lister for lister, _ in remaining), _LISTERS_NAMED)
             raise CommandFailed(f"{node} is still listed by {listers}{command_error}")
 
     def delete_lost(self, queues: Sequence[QueueFacts]) -> None:
@@ -295,7 +310,7 @@ class Replicas:
         for chunk in _chunks([[queue.vhost, queue.name] for queue in queues], NAMES_AT_ONCE):
             self._tools.eval_json(json_call(_DELETE_QUEUES, as_json(chunk)), deadline_seconds=SHRINK_SECONDS)
 
-    def _remove_stopped_replicas(self, report: QueueReport, node: str, ends_at: float) -> None:
+    def _remove_stopped_replicas(self, report: QueueReport, node: str) -> None:
         """Remove the replicas that working quorum queues have on `node`, many at a time, unless that member runs.
 
         Before 4.3, `forget_cluster_node` takes one queue after the other, and tries to reach the node for each. If its
@@ -307,13 +322,19 @@ class Replicas:
             queue for queue in report.queues if queue.kind is QueueKind.QUORUM and queue.leader in report.running
         ]
         names = [[queue.vhost, queue.name] for queue in working if node in queue.members]
+        fewest = len(facts.replicas_on(report, node))
+        shrank_at = self._monotonic()
         for chunk in _chunks(names, NAMES_AT_ONCE):
-            if self._monotonic() >= ends_at:
-                raise CommandFailed(f"{node} has too many replicas to remove in one attempt. The next one continues")
+            if self._monotonic() - shrank_at >= FORGET_SECONDS:
+                raise CommandFailed(f"the replicas on {node} are not being removed. The next attempt continues")
             expression = json_call(_DELETE_MEMBERS, as_json(node), as_json(chunk))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
-            if node in self.look().running:
+            latest = self.look()
+            if node in latest.running:
                 raise CommandFailed(f"{node} has returned, so it stays a member. Its missing replicas are added again")
+            if (count := len(facts.replicas_on(latest, node))) < fewest:
+                fewest = count
+                shrank_at = self._monotonic()
 
     def _listing(self, node: str) -> list[str]:
         """Return who still lists `node`: running members, including any that did not answer, and the stream
@@ -345,14 +366,31 @@ class Replicas:
             expression = json_call(_DELETE_STREAMS, as_json(node), as_json(chunk))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
 
-    def _add(self, replicas: Growth) -> None:
-        """Add a replica on one node to each of these queues or streams."""
-        for names in _chunks(sorted(replicas.names), GROWN_AT_ONCE):
-            add_function = _ADD_MEMBERS if replicas.kind is QueueKind.QUORUM else _ADD_STREAMS
-            expression = json_call(add_function, as_json(replicas.node), as_json(replicas.vhost), as_json(names))
-            self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS)
+    def _add(self, replicas: Sequence[Replica]) -> None:
+        """Add these replicas. Give the large ones last, because a member is slow to start one while it receives."""
+        for (kind, node, vhost), all_names in _grouped(replicas).items():
+            add_function = _ADD_MEMBERS if kind is QueueKind.QUORUM else _ADD_STREAMS
+            for names in _chunks(all_names, GROWN_AT_ONCE):
+                expression = json_call(add_function, as_json(node), as_json(vhost), as_json(names))
+                self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS)
 
-    def _move(self, moves: tuple[Move, ...]) -> None:
+    def _while_shrinking(
+        self, seconds: float, poll: Callable[[], Sequence[T]], act: Callable[[Sequence[T]], None]
+    ) -> Sequence[T]:
+        """Act on what `poll` finds until that is gone, or has not become less for `seconds`. Return what is left."""
+        fewest = None
+        shrank_at = self._monotonic()
+        while remaining := poll():
+            if fewest is None or len(remaining) < fewest:
+                fewest = len(remaining)
+                shrank_at = self._monotonic()
+            elif self._monotonic() - shrank_at >= seconds:
+                break
+            act(remaining)
+            self._sleep(_POLL_SECONDS)
+        return remaining
+
+    def _move(self, moves: Sequence[Move]) -> None:
         """Ask the queues to move their leaders. Raises CommandFailed if another rebalance holds RabbitMQ's lock."""
         for chunk in _chunks(moves, NAMES_AT_ONCE):
             paced_ms = 1000 * PACED_SECONDS * len(chunk) / len(moves)
@@ -360,6 +398,14 @@ class Replicas:
             answer = self._tools.eval_json(json_call(_MOVE, moves_json, int(paced_ms)), deadline_seconds=MOVE_SECONDS)
             if answer == "busy":
                 raise CommandFailed("another rebalance of queues is in progress (rebalance_in_progress)")
+
+
+def _placed(report: QueueReport) -> int:
+    """Return a count that rises when a replica is added, or a stray one removed.
+
+    The number of missing replicas need not fall then, because further ones become due as earlier ones are done.
+    """
+    return sum(len(queue.members & report.members) for queue in report.queues) - len(facts.strays(report))
 
 
 def _spreading(report: QueueReport) -> tuple[Move, ...]:

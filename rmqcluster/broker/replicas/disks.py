@@ -1,4 +1,4 @@
-"""Measures the free disk space of every running member, and the size of each replica's files.
+"""Measures the free disk space of every running member, and the size of each replica's files and log.
 
 RabbitMQ's own figure for the free space is up to ten seconds old, in which a copy may have taken gigabytes. So `df` is
 preferred. It runs after the files were counted, so that data which arrives in between counts twice rather than not at
@@ -39,4 +39,5 @@ def _disk(measurement: Mapping[str, Any]) -> MemberDisk | None:
     if free is None or measurement["limit"] is None:
         return None
     replicas = {(vhost, name): int(size) for vhost, name, size in measurement["replicas"]}
-    return MemberDisk(free - measurement["limit"], measurement["machine"].strip(), replicas)
+    logs = {(vhost, name): (int(before), int(last)) for vhost, name, before, last in measurement.get("logs", ())}
+    return MemberDisk(free - measurement["limit"], measurement["machine"].strip(), replicas, logs)

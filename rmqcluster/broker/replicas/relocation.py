@@ -11,7 +11,7 @@ from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS,
 from rmqcluster.cluster.core import placement
 from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
 from rmqcluster.cluster.core.placement import Steps
-from rmqcluster.cluster.core.queues import facts
+from rmqcluster.cluster.core.queues import copies, facts
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
@@ -28,6 +28,8 @@ _FIND_COORDINATOR = function("streams/find_coordinator")
 _PLACE_COORDINATOR = function("streams/place_coordinator")
 _STOP = function("node/leave")
 _COORDINATOR_NEEDS = function("streams/coordinator_needs")
+
+Show = Callable[[QueueReport, float], None]  # takes an inspection, and the time at which it began
 
 
 class NodeTools(Protocol):
@@ -78,12 +80,15 @@ class Relocation:
         self._sleep = sleep
         self._monotonic = monotonic
 
-    def spread(self) -> Steps:
-        """Spread the replicas evenly, and put the stream coordinator on all members. Return what is left to do."""
-        self._place_coordinator(self._replicas.queues().members)
-        return self._follow(placement.spreading, RELOCATE_SECONDS)
+    def spread(self, show: Show | None = None) -> Steps:
+        """Spread the replicas evenly, and put the stream coordinator on all members. Return what is left to do.
 
-    def evacuate(self, staying: frozenset[str]) -> bool:
+        `show` gets each inspection that is made meanwhile, here and in `evacuate`.
+        """
+        self._place_coordinator(self._replicas.queues().members)
+        return self._follow(placement.spreading, RELOCATE_SECONDS, show)
+
+    def evacuate(self, staying: frozenset[str], show: Show | None = None) -> bool:
         """Move all of this member's replicas to the `staying` members, and then disconnect its clients.
 
         Return False if time ran out before the end. The member is marked as in maintenance from the start, so that it
@@ -102,10 +107,10 @@ class Relocation:
         # An earlier drain may have stopped the replicas.
         self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)
         self._place_coordinator(staying)
-        if self._follow(plan, RELOCATE_SECONDS).labels:
+        if self._follow(plan, RELOCATE_SECONDS, show).labels:
             return False
         self._tools.eval_json(_CLOSE_CLIENTS, deadline_seconds=DRAIN_SECONDS)
-        return not self._follow(plan, LATE_SECONDS).labels
+        return not self._follow(plan, LATE_SECONDS, show).labels
 
     def leave(self, staying: frozenset[str]) -> None:
         """Stop the RabbitMQ application on this member for good, and have a staying member forget it.
@@ -128,11 +133,11 @@ class Relocation:
             raise CommandFailed(f"the stream coordinator still needs {self._node}")
         replicas.forget(self._node)
 
-    def _follow(self, plan: Callable[[QueueReport], Steps], seconds: float) -> Steps:
+    def _follow(self, plan: Callable[[QueueReport], Steps], seconds: float, show: Show | None) -> Steps:
         """Inspect, plan and act in rounds, until nothing more can be done or `seconds` have passed. Return the last
         plan.
 
-        Raises CommandFailed if moving is unsafe, or if nothing changes for `STALL_SECONDS`.
+        Raises CommandFailed if moving is unsafe, or if nothing changes and no copy advances for `STALL_SECONDS`.
         """
         planned = Steps()
         previous = Steps()
@@ -149,11 +154,15 @@ class Relocation:
             self._replicas.take(steps)
 
         def remaining_steps() -> Steps | None:
-            nonlocal planned
+            nonlocal planned, changed_at
+            asked_at = self._monotonic()
             report = self._replicas.queues(with_disks=True)
             if reason := placement.why_not_move(report, report.drained - {self._node}):
                 raise CommandFailed(reason)
             planned = plan(report)
+            changed_at = max(changed_at, report.copied_at)
+            if show is not None:
+                show(copies.with_planned(report, (*planned.add, *planned.add_later)), asked_at)
             return planned if planned.labels else None
 
         self._within(seconds).until_gone(remaining_steps, act)

@@ -13,8 +13,9 @@ from dataclasses import dataclass, field, replace
 
 from rmqcluster.base.commands import CONVERT_ALL, Chain, Command
 from rmqcluster.cluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport, target
+from rmqcluster.cluster.core.queues.pacing import CopyTurns
 from rmqcluster.cluster.core.queues.plugin_data import why_not_leave
-from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, reason, remedy
+from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, reason, remedy, replica_size
 from rmqcluster.cluster.core.upkeep import listed
 
 # The target of a quorum queue that declares none, or all members if there are fewer. It does not come from the
@@ -37,11 +38,12 @@ class Steps:
     waiting: list[QueueFacts] = field(default_factory=list)  # queues that have to elect a leader or catch up first
     # Replicas for which no member has room. Other steps may still free some, so this is final only once none is left.
     withheld: list[Withheld] = field(default_factory=list)
+    add_later: list[Replica] = field(default_factory=list)  # their members first have to finish another copy
 
     @property
     def labels(self) -> tuple[str, ...]:
         """The labels of the queues that are not finished, apart from those that are only withheld."""
-        changed = [queue.label for queue, _ in (*self.add, *self.remove)]
+        changed = [queue.label for queue, _ in (*self.add, *self.remove, *self.add_later)]
         return (
             *(queue.label for queue in self.waiting),
             *changed,
@@ -72,7 +74,7 @@ def evacuation(report: QueueReport, node: str, staying: frozenset[str]) -> Steps
             _add(steps, queue, candidates, load, room)
         else:
             _remove(steps, queue, node, other_replicas & staying, leaders)
-    return steps
+    return _paced(steps, report)
 
 
 def spreading(report: QueueReport) -> Steps:
@@ -103,7 +105,7 @@ def spreading(report: QueueReport) -> Steps:
             at_target.append(queue)
     if not steps.labels:  # The loads are accurate only while no move is under way.
         _begin_moves(steps, at_target, report.members, load, room)
-    return steps
+    return _paced(steps, report)
 
 
 def no_room(withheld: list[Withheld]) -> str:
@@ -156,6 +158,17 @@ def classic_refusal(node: str, labels: tuple[str, ...]) -> str:
         f"classic queues would be lost with {node}: {listed(labels, NAMED_MAX)}. Move their messages into quorum "
         f"queues with `{CONVERT_ALL}`. Declare any that remain classic on a member that stays, or delete them"
     )
+
+
+def _paced(steps: Steps, report: QueueReport) -> Steps:
+    """Return the steps with small queues added first, and with the large ones put off until it is their turn."""
+    turns = CopyTurns(report)
+    paced = replace(steps, add=[], add_later=[])
+    sizes = {queue: replica_size(report, queue) or 0 for queue, _ in steps.add}
+    for queue, node in sorted(steps.add, key=lambda replica: sizes[replica[0]]):
+        additions = paced.add if turns.take(node, sizes[queue]) else paced.add_later
+        additions.append((queue, node))
+    return paced
 
 
 def _begin_moves(

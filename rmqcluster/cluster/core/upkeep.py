@@ -22,6 +22,7 @@ MISSING_MOUNT = "the empty directory may be a missing mount"
 INSPECT_SECONDS_MIN = 2.0
 INSPECT_SECONDS_MAX = 30.0
 SUSPECT_SECONDS = 6.0  # the interval while a replica does not respond
+COPYING_SECONDS = 4.0  # the interval while a replica is being copied, whose end the next copy waits for
 REBALANCE_AGAIN_SECONDS = (60.0, 600.0)  # the shortest and the longest pause between two rebalances
 GRACE_PERIODS_AFTER_STALL = 4  # how long after a member's stall no leaders are moved
 ACCEPTED_SECONDS = 3600.0  # how long accepted damage counts as the reason why a member's replicas crash
@@ -100,10 +101,19 @@ def inspect_again_seconds(o: Observation) -> float:
 
     It is short right after the members have changed, and then grows. It stays short while a fault is suspected.
     """
+    if _is_copying(o):
+        return COPYING_SECONDS
     if _may_be_stuck(o):
         return SUSPECT_SECONDS
     longest = SUSPECT_SECONDS if _suspects_a_part(o) else INSPECT_SECONDS_MAX
     return min(longest, max(INSPECT_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
+
+
+def _is_copying(o: Observation) -> bool:
+    """Tell whether a copy of a replica has just begun, or advances."""
+    if o.queues is None:
+        return False
+    return bool(o.queues.receiving) or any(progress.arriving_bytes for progress in o.queues.copies.values())
 
 
 def _suspects_a_part(o: Observation) -> bool:

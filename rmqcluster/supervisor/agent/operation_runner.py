@@ -14,6 +14,7 @@ import math
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from rmqcluster.cluster.core import operations, placement, repairs, upkeep
 from rmqcluster.cluster.core.actions import (
@@ -289,12 +290,13 @@ class OperationRunner:
         """
         leaving = (act.operation.lost or frozenset()) | {self._me}
         relocation = self._commands.relocation
-        staying = self._may_retire(self._inspect_queues(), leaving).members - leaving
+        report = self._may_retire(self._inspect_queues(), leaving)
+        staying = report.members - leaving
         was_drained = self._memory.drained
         self._memory.drained = True
         has_left = False
         try:
-            if not relocation.evacuate(staying):
+            if not relocation.evacuate(staying, partial(self._show_copies, report)):
                 return UNFINISHED
             members = self._may_retire(self._commands.queues(), leaving).members
             self._still_mine(act, observation)
@@ -309,6 +311,17 @@ class OperationRunner:
                     self._revive(act, observation)
         return f"{self._me} is no longer a member"
 
+    def _show_copies(self, first: queue_facts.QueueReport, latest: queue_facts.QueueReport, asked_at: float) -> None:
+        """Keep the status current while replicas move. Only the `first` inspection has compared the definitions."""
+        self._memory.queues = replace(
+            latest,
+            absent=first.absent,
+            leftovers=first.leftovers,
+            other_leftovers=first.other_leftovers,
+            drift=first.drift,
+        )
+        self._memory.queues_at = asked_at
+
     def _may_retire(self, report: queue_facts.QueueReport, leaving: frozenset[str]) -> queue_facts.QueueReport:
         """Return `report` if it shows that this member can retire, and raise OperationRefused otherwise."""
         if obstacle := placement.why_not_retire(report, self._me, leaving):
@@ -321,8 +334,9 @@ class OperationRunner:
         self._memory.queues = None
         if obstacle := placement.why_not_move(report, report.drained):
             raise OperationRefused(obstacle)
-        if (remaining := self._commands.relocation.spread()).labels:
+        if (remaining := self._commands.relocation.spread(partial(self._show_copies, report))).labels:
             return UNFINISHED
+        self._memory.queues = None
         self._commands.rebalance(None)
         if remaining.withheld:
             return f"leaders are spread, and replicas where there is room; {placement.no_room(remaining.withheld)}"
@@ -409,7 +423,7 @@ class OperationRunner:
     def _grow(self, act: Perform, observation: Observation) -> str:
         self._memory.queues = None
         self._commands.grow()
-        return "the missing replicas were added on the running members that have room, and now catch up"
+        return "the missing replicas are being copied to the running members that have room, large ones in turn"
 
     def _prune(self, act: Perform, observation: Observation) -> str:
         self._memory.queues = None

@@ -5,7 +5,7 @@ import this module. Except for `Files`, each implementation puts a time limit on
 in `BrokerApi`, `Commands` and `Files`, are made on worker threads, never on the loop.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol
@@ -164,14 +164,14 @@ class BrokerApi(Protocol):
 class Relocating(Protocol):
     """Moves replicas between running members. Its calls are slow, and raise CommandFailed."""
 
-    def spread(self) -> Steps:
+    def spread(self, show: Callable[[QueueReport, float], None] | None = None) -> Steps:
         """Spread the replicas of quorum queues and streams evenly over all members. Return what is left to do."""
         ...
 
-    def evacuate(self, staying: frozenset[str]) -> bool:
+    def evacuate(self, staying: frozenset[str], show: Callable[[QueueReport, float], None] | None = None) -> bool:
         """Enter maintenance, move this member's replicas to the `staying` ones, and then disconnect its clients.
 
-        Returns False if the time ran out first.
+        Returns False if the time ran out first. `show` gets each inspection and its time, here and in `spread`.
         """
         ...
 

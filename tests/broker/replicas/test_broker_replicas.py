@@ -334,3 +334,21 @@ def test_names_cannot_become_code() -> None:
     assert '"' not in as_json('">>), halt(). %').removeprefix('rabbit_json:decode(base64:decode(<<"').removesuffix(
         '">>))'
     )
+
+
+def test_a_rebalance_goes_on_for_as_long_as_leaders_move() -> None:
+    """Only one leader moves every 30 s."""
+    tools = Tools()
+    both = frozenset({A, B})
+
+    class Slow(Replicas):
+        def look(self, deadline_seconds: float = 0) -> QueueReport:
+            leaders = {f"q{number}": B if number < tools.now // 30 else A for number in range(10)}
+            queues = (
+                QueueFacts("/", name, QueueKind.QUORUM, True, leaders[name], both, both, both) for name in leaders
+            )
+            return QueueReport(tuple(queues), both, both)
+
+    Slow(tools, A, 2, sleep=tools.sleep, monotonic=lambda: tools.now).rebalance()
+
+    assert tools.now == 150

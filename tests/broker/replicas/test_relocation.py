@@ -114,3 +114,11 @@ def test_a_stopped_member_is_forgotten_only_if_nothing_came_to_it(monkeypatch, l
     else:
         broker.relocation.leave(ALL - {C})
     assert broker.done == ["rabbit:stop", *([] if words else [f"forget {C}"])]
+
+
+def test_a_copy_that_advances_at_one_position_is_waited_for_and_shown():
+    broker = Broker(lambda now: replace(report(LAGGING), copied_at=now))
+    shown_at = []
+
+    assert broker.relocation.evacuate(ALL - {C}, lambda _, asked_at: shown_at.append(asked_at)) is False
+    assert shown_at[-1] >= RELOCATE_SECONDS

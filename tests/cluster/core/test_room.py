@@ -26,11 +26,13 @@ def of_five(*queues):
 
 
 def grown(seen):
-    return sorted((name, due.node) for due in growth.missing(seen, seen.running) for name in due.names)
+    """The replicas that get a place, now or when it is their turn."""
+    later = [(facts.name, node) for facts, node in growth.plan(seen, seen.running).waiting]
+    return sorted([(name, due.node) for due in growth.missing(seen, seen.running) for name in due.names] + later)
 
 
 def added(steps):
-    return sorted((facts.name, node) for facts, node in steps.add)
+    return sorted((facts.name, node) for facts, node in (*steps.add, *steps.add_later))
 
 
 def spread(seen):

@@ -584,11 +584,11 @@ class Relocating:
     then: Callable[[], object] = lambda: None
     fails: CommandFailed | None = None
 
-    def spread(self) -> Steps:
+    def spread(self, show: object) -> Steps:
         self.rig.broker.done.append("spread")
         return Steps(waiting=[] if self.finishes else [queue()], withheld=list(self.withheld))
 
-    def evacuate(self, staying: frozenset[str]) -> bool:
+    def evacuate(self, staying: frozenset[str], show: object) -> bool:
         self.rig.broker.done.append(f"evacuate to {sorted(staying)}")
         self.then()
         return self.finishes

@@ -33,6 +33,8 @@ STREAM_START_SECONDS = 120.0  # how long a stream's replica may take to start; i
 CRASH_LOOP_STARTS = 3
 GAP_SECONDS = 90.0  # inspections that are further apart say nothing about the time between them
 
+ReplicaName = tuple[str, str, str]  # its virtual host, its queue's name, and its node
+
 
 def cache_last(function: Callable[P, T]) -> Callable[P, T]:
     """Decorate a function so that its last result is reused while its arguments stay equal.
@@ -128,6 +130,8 @@ class MemberDisk:
     machine: str = ""  # members on one machine may share their disk
     # The size of each replica's files, by virtual host and name.
     replica_bytes: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    # The same for its log, if known: the index or offset before its first entry, and the last one that is written.
+    log_ranges: Mapping[tuple[str, str], tuple[int, int]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +145,7 @@ class CopyProgress:
     copied_bytes: int
     total_bytes: int
     queues_left: int = 1  # how many queues and streams are being copied, or wait for their turn
+    arriving_bytes: int = 0  # what is left of the copies that have begun, and do not hang
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,6 +182,7 @@ class QueueReport:
     accepted_damage: frozenset[str] = frozenset()  # members that the operator has booted with damaged files
     copied_at: float = 0.0  # when an inspection last found that a replica was added, or that a copy had advanced
     copies: Mapping[str, CopyProgress] = field(default_factory=dict)  # by receiving member, until it has everything
+    receiving: frozenset[ReplicaName] = frozenset()  # the replicas whose copy has advanced lately
 
 
 @dataclass(frozen=True, slots=True)
@@ -393,7 +399,7 @@ class QueueHistory:
         self._starts: dict[str, frozenset[str]] = {}
         # The replicas that were down or stuck, by virtual host, queue and node. Each has its first position in
         # the log since it came back, or None until then.
-        self._unproven: dict[tuple[str, str, str], int | None] = {}
+        self._unproven: dict[ReplicaName, int | None] = {}
         self._last_at = 0.0
 
     def judge(self, report: QueueReport, now: float) -> QueueReport:
@@ -433,6 +439,7 @@ class QueueHistory:
             if queue.kind is QueueKind.STREAM:
                 starting = queue.online - queue.caught_up - {node for node, _ in queue.behind}
                 stuck |= {node for node in starting if lasts(STREAM_START_SECONDS, name, node, "starting")}
+            stuck = {node for node in stuck if (*name, node) not in report.receiving}
             return replace(queue, stuck=frozenset(stuck), caught_up=queue.caught_up - stuck) if stuck else queue
 
         starts: dict[str, frozenset[str]] = {}

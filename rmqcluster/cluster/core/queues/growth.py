@@ -10,15 +10,18 @@ from collections import Counter
 from dataclasses import dataclass
 
 from rmqcluster.cluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport, cache_last, strays, target
-from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld
+from rmqcluster.cluster.core.queues.pacing import CopyTurns
+from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, replica_size
 
 
 @dataclass(frozen=True, slots=True)
 class GrowthPlan:
-    """The missing replicas that can be added now, and those that no member has room for."""
+    """The missing replicas that can be added now, those that no member has room for, and those that wait."""
 
     due: tuple[Growth, ...] = ()
     withheld: tuple[Withheld, ...] = ()
+    starting: tuple[tuple[QueueFacts, str], ...] = ()  # each replica of `due` as its queue and node, in order of need
+    waiting: tuple[tuple[QueueFacts, str], ...] = ()  # the replicas whose member first has to finish another copy
 
 
 @cache_last
@@ -28,12 +31,17 @@ def plan(report: QueueReport, running: frozenset[str], default: int = 3) -> Grow
     A queue without a leader can take no replica, and a replica on a node outside the cluster does not count. Disk space
     goes to redundancy first, and to small queues before large ones. A stream then gets its extra replicas one at a
     time, because each counts towards its majority at once, and RabbitMQ refuses another while one lags.
+
+    Large queues wait for their turn, as `pacing.py` decides. Their disk space is reserved meanwhile.
     """
     candidates = running & report.members
     room = DiskRoom(report)
     load = Counter(node for queue in report.queues for node in queue.members)
     due: dict[tuple[QueueKind, str, str], set[str]] = {}
     without_room: list[Withheld] = []
+    turns = CopyTurns(report)
+    starting: list[tuple[QueueFacts, str]] = []
+    waiting: list[tuple[QueueFacts, str]] = []
 
     def place(queue: QueueFacts, count: int) -> None:
         """Plan `count` more replicas of the queue, each on the least loaded candidate that has room."""
@@ -43,7 +51,11 @@ def plan(report: QueueReport, running: frozenset[str], default: int = 3) -> Grow
                 node = min(with_room, key=lambda node: (load[node], node))
                 room.reserve(queue, node)
                 load[node] += 1
-                due.setdefault((queue.kind, node, queue.vhost), set()).add(queue.name)
+                if turns.take(node, replica_size(report, queue) or 0):
+                    starting.append((queue, node))
+                    due.setdefault((queue.kind, node, queue.vhost), set()).add(queue.name)
+                else:
+                    waiting.append((queue, node))
             else:
                 without_room.append(room.withhold(queue, available))
                 node = without_room[-1].node
@@ -58,7 +70,7 @@ def plan(report: QueueReport, running: frozenset[str], default: int = 3) -> Grow
         if not lacks_redundancy(queue, report, default) and queue.members & candidates <= queue.caught_up:
             place(queue, 1)
     growths = (Growth(kind, node, vhost, frozenset(names)) for (kind, node, vhost), names in sorted(due.items()))
-    return GrowthPlan(tuple(growths), tuple(without_room))
+    return GrowthPlan(tuple(growths), tuple(without_room), tuple(starting), tuple(waiting))
 
 
 def missing(report: QueueReport, running: frozenset[str], default: int = 3) -> tuple[Growth, ...]:
@@ -71,7 +83,7 @@ def missing_count(report: QueueReport, running: frozenset[str], default: int = 3
     """Return how many replicas are to be added, or to be removed from nodes that are no longer members.
 
     Withheld replicas do not count, except on a member that arrived after the inspection. Its disk was just not measured
-    yet, and the operation that adds replicas inspects again.
+    yet, and the operation that adds replicas inspects again. Nor do replicas count while they wait for their turn.
     """
     planned = plan(report, running, default)
     unmeasured = sum(replica.node not in report.running for replica in planned.withheld)

@@ -45,11 +45,12 @@ class DiskRoom:
     """
 
     def __init__(self, report: QueueReport) -> None:
+        self._report = report
         self._disks = report.disks
         self._promised: Counter[str] = Counter()  # by machine: the bytes that are reserved
         for queue in report.queues:
             for node in (queue.members - queue.caught_up) & self._disks.keys():
-                if self._size(queue) is not None:
+                if replica_size(report, queue) is not None:
                     self.reserve(queue, node)
 
     def with_room(self, queue: QueueFacts, nodes: Iterable[str]) -> frozenset[str]:
@@ -70,23 +71,13 @@ class DiskRoom:
 
         Without a `node`, this is the size of a whole new replica.
         """
-        if (size := self._size(queue)) is None:
+        if (size := replica_size(self._report, queue)) is None:
             return None
         # If the node is no member of the queue, any files that it has of it are being deleted.
         copied = self._held(queue, node) if node in queue.members else 0
         to_copy = max(0, size - (copied or 0))
         in_wal = min(to_copy, WAL_BYTES) if queue.kind is QueueKind.QUORUM else 0
         return int(to_copy * MARGIN) + in_wal + EMPTY_REPLICA_BYTES
-
-    def _size(self, queue: QueueFacts) -> int | None:
-        """Estimate the size of a full replica from the leader's files, or return None if those were not measured.
-
-        The newest messages of a quorum queue are not in its files yet, so the size of its messages counts if larger.
-        """
-        file_bytes = self._held(queue, queue.leader or "")
-        if file_bytes is None or queue.kind is QueueKind.STREAM:
-            return file_bytes
-        return max(file_bytes, queue.size_bytes + (queue.messages + queue.unacknowledged) * MESSAGE_OVERHEAD_BYTES)
 
     def _held(self, queue: QueueFacts, node: str) -> int | None:
         """Return the size of the queue's files on `node`, or None if that is unknown."""
@@ -97,6 +88,18 @@ class DiskRoom:
         """Return the node's free space above its alarm that is not reserved yet, or None if that is unknown."""
         disk = self._disks.get(node)
         return max(0, disk.spare_bytes - self._promised[disk.machine]) if disk is not None else None
+
+
+def replica_size(report: QueueReport, queue: QueueFacts) -> int | None:
+    """Estimate the size of a full replica from the leader's files, or return None if those were not measured.
+
+    The newest messages of a quorum queue are not in its files yet, so the size of its messages counts if larger.
+    """
+    disk = report.disks.get(queue.leader or "")
+    file_bytes = disk.replica_bytes.get((queue.vhost, queue.name)) if disk is not None else None
+    if file_bytes is None or queue.kind is QueueKind.STREAM:
+        return file_bytes
+    return max(file_bytes, queue.size_bytes + (queue.messages + queue.unacknowledged) * MESSAGE_OVERHEAD_BYTES)
 
 
 def reason(replica: Withheld) -> str:
