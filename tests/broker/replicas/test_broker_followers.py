@@ -40,7 +40,7 @@ Leaders = maps:from_list([begin
     {Name, %(leader)s} end || {Name, Log} <- [%(followers)s]]),
 {ok, Tokens, _} = erl_scan:string(%(expression)s),
 {ok, Parsed} = erl_parse:parse_exprs(Tokens),
-{value, {Replicas, _, _, _}, _} = erl_eval:exprs(Parsed, [{'Leading', Leaders}, {'Probes', true}]),
+{value, {Replicas, _, _, _}, _} = erl_eval:exprs(Parsed, [{'Counting', false}, {'Leading', Leaders}, {'Probes', true}]),
 [io:format("[\\"~s\\", ~b]~n", [Name, At]) || {Name, follower, true, _, At, true} <- Replicas],
 halt().
 """

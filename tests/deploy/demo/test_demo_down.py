@@ -1,10 +1,13 @@
 """`down` keeps a real demo's data, and `clean` removes it."""
 
+import signal
+
 import pika
 import pytest
 
 from rmqcluster.deploy.demo import proc
 from tests.support.clusters.typed_demo import typed_demo
+from tests.support.common import broker_of
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 
@@ -21,7 +24,8 @@ def test_a_message_outlasts_down_but_not_clean():
 
         demo.run("--demo", "down", code=1)
         assert demo.state.node(1).is_up
-        demo.run("--demo", "down", "--yes")
+        proc.send([broker_of(demo.state, 1)], signal.SIGSTOP)
+        assert "its broker was killed before it had shut down" in demo.run("--demo", "down", "--yes")
         assert proc.marked(demo.state.marker()) == []
         assert not demo.state.redis.is_up
 

@@ -191,3 +191,11 @@ def test_without_a_change_a_degraded_cluster_is_reported_with_its_reason(site, m
 
     with pytest.raises(NotReplicated, match="nothing to change, but the cluster is not healthy: a disk alarm"):
         site.change().await_health(print)
+
+
+def test_a_host_tells_whether_its_broker_was_killed(site):
+    site.plan()
+    fleet = site.fleet
+    site.hosts["mq2"].write(f"/var/lib/rabbitmq/mnesia/rmqcluster/{fleet.facts['mq2'].node}/unclean", "")
+
+    assert fleet.call(fleet.started, "was_killed", fleet.project.identity) == {"mq1": False, "mq2": True, "mq3": False}
