@@ -5,15 +5,15 @@ from collections.abc import Callable, Iterable
 
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.core.model import StoreView
-from rmqcluster.cluster.core.progress import BOOT, WorkProgress
+from rmqcluster.cluster.core.progress import BOOT, WorkProgress, without_duplicates
 from rmqcluster.cluster.status.progress_text import progress_line
 
 REPORT_SECONDS = 20.0  # between two lines about the same work
 
 
-def announced_progress(view: StoreView) -> list[WorkProgress]:
+def announced_progress(view: StoreView) -> tuple[WorkProgress, ...]:
     """Return the copies and boots that the members announce in Redis."""
-    return [work for announcement in view.announcements.values() for work in announcement.progress]
+    return without_duplicates(work for announcement in view.announcements.values() for work in announcement.progress)
 
 
 class ProgressWatch:

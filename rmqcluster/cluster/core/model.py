@@ -138,7 +138,7 @@ class Announcement:
     links: LinkFindings | None = None  # None while it knows of nothing wrong with any link
     reaches: tuple[str, ...] | None = None  # as in its `LinkReport`; None if it measures no links
     pending_version: str | None = None  # a newly installed RabbitMQ, for which the member has to be restarted
-    progress: tuple[WorkProgress, ...] = ()  # its own long boot and, from the lease holder, the copies to all members
+    progress: tuple[WorkProgress, ...] = ()  # its own long boot, and the copies that it follows
     was_killed_before: bool | None = None  # as in `BrokerState`; None from older releases
 
     @property

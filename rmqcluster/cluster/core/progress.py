@@ -1,11 +1,11 @@
 """How far a copy of replicas or a broker's boot has come, and the estimate of how long is left. Pure.
 
-The lease holder announces the copies, which it follows from one queue inspection to the next. Each member announces its
-own boot. Times are in monotonic seconds.
+The lease holder, or a member that retires, follows the copies from one queue inspection to the next, and announces
+them. Each member announces its own boot. Times are in monotonic seconds.
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from itertools import pairwise
 
@@ -82,6 +82,16 @@ class Estimator:
         return STEP_SECONDS * math.ceil(seconds / STEP_SECONDS) if seconds <= ESTIMATE_SECONDS_MAX else None
 
 
+def without_duplicates(progress: Iterable[WorkProgress]) -> tuple[WorkProgress, ...]:
+    """Return one report on each copy and boot, sorted by member.
+
+    Of two, the one that advances counts, and then the larger: only a retiring member knows the copies that are to come.
+    """
+    ranked = sorted(progress, key=lambda work: (not work.is_stalled, work.total or 0))
+    by_work = {(work.node, work.kind): work for work in ranked}
+    return tuple(by_work[key] for key in sorted(by_work))
+
+
 def whole_steps(seconds: float) -> int:
     """Round a duration down to a multiple of STEP_SECONDS."""
     return STEP_SECONDS * int(max(0.0, seconds) // STEP_SECONDS)
@@ -98,16 +108,17 @@ class _Copy:
 
 
 class CopyTracker:
-    """Follows the copies to all members through successive inspections."""
+    """Follows the copies to all members through successive inspections, ignoring those from before `since`."""
 
-    def __init__(self) -> None:
+    def __init__(self, since: float = 0.0) -> None:
+        self._since = since
         self._copies: Mapping[str, _Copy] = {}
         self._inspected_at: float | None = None
         self._copied_at = 0.0
 
     def follow(self, report: QueueReport, inspected_at: float) -> None:
         """Take in an inspection. The same one may be passed again."""
-        if inspected_at == self._inspected_at:
+        if inspected_at == self._inspected_at or inspected_at < self._since:
             return
         any_has_advanced = report.copied_at > self._copied_at
         changed = {node for node, copy in self._copies.items() if report.copies.get(node) != copy.amounts}

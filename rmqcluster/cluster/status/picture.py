@@ -12,7 +12,7 @@ from rmqcluster.cluster.core.hosts import ClusterKind, cluster_kind_of, host_nam
 from rmqcluster.cluster.core.links import LinkFindings, merged
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, ChangeNote, DiskKind
 from rmqcluster.cluster.core.operations import Operation, OperationKind
-from rmqcluster.cluster.core.progress import COPY, WorkProgress
+from rmqcluster.cluster.core.progress import COPY, WorkProgress, without_duplicates
 from rmqcluster.cluster.core.queues.facts import LASTING_SECONDS
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
@@ -242,14 +242,10 @@ class Picture:
     @property
     def progress(self) -> tuple[WorkProgress, ...]:
         """The long boots, and the copies to members that are not known to be down."""
-        by_work = {}
         down = {member.node for member in self.members if member.running is False}
-        for member in self.members:
-            announced = self.said(member.node)
-            for work in announced.progress if announced else ():
-                if work.kind != COPY or work.node not in down:
-                    by_work[work.node, work.kind] = work
-        return tuple(by_work[key] for key in sorted(by_work))
+        announcements = filter(None, (self.said(member.node) for member in self.members))
+        progress = (work for announced in announcements for work in announced.progress)
+        return without_duplicates(work for work in progress if work.kind != COPY or work.node not in down)
 
     @property
     def single_copies(self) -> SingleCopies | None:

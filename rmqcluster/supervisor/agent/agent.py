@@ -7,7 +7,7 @@ An `Agent` has no thread or clock of its own, and waits for no input. So the sam
 from collections.abc import Callable
 from dataclasses import replace
 
-from rmqcluster.cluster.core import evidence, repairs, upkeep
+from rmqcluster.cluster.core import evidence, repairs
 from rmqcluster.cluster.core.actions import ExitProcess
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
@@ -303,12 +303,13 @@ class Agent:
         return announcement
 
     def _follow_copies(self, observation: Observation) -> tuple[WorkProgress, ...]:
-        """Return the progress of the copies, which only the lease holder follows."""
-        if observation.lease_since is None:
-            self._copies = CopyTracker()
-        elif observation.queues is not None and observation.queues_at >= observation.lease_since:
+        """Return the progress of the copies. The lease holder follows them, and so does a member that retires."""
+        if observation.lease_since is None and observation.busy != OperationKind.RETIRE:
+            self._copies = CopyTracker(since=observation.now)
+            return ()
+        if observation.queues is not None:
             self._copies.follow(observation.queues, observation.queues_at)
-        return self._copies.progress(observation.now) if upkeep.holds_lease(observation) else ()
+        return self._copies.progress(observation.now)
 
     def _notes(self, observation: Observation) -> tuple[QueueNote, ...]:
         """Return the notes about the queues from the last inspection, even if the next one is due.

@@ -197,3 +197,14 @@ def test_a_boot_knows_whether_the_last_broker_was_killed(bench):
         bench.process.on_exit(status)
 
     assert answers == [False, False, True, False]
+
+
+def test_a_long_boot_is_reported_unless_it_waits_for_peers(bench: Bench) -> None:
+    bench.process.start(Boot(Purpose.DATA, "c"))
+    assert bench.process.state().boot is None
+    bench.now += 30
+    assert bench.process.state().boot.idle_seconds == 30
+    bench.says("Waiting for Mnesia tables for 30000 ms, 9 retries left")
+    assert bench.process.state().boot is None
+    bench.process.on_notify({"READY": "1"})
+    assert bench.process.state().boot is None

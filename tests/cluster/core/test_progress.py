@@ -80,3 +80,9 @@ def test_the_copy_to_one_member_does_not_hide_that_another_hangs():
         copies = {"rabbit@b": CopyProgress(now, SIZE), "rabbit@c": CopyProgress(1, SIZE)}
         tracker.follow(QueueReport(copies=copies, copied_at=now), now)
     assert [work.is_stalled for work in tracker.progress(200)] == [False, True]
+
+
+def test_an_inspection_from_an_earlier_lease_is_ignored():
+    tracker = CopyTracker(since=100)
+    tracker.follow(QueueReport(copies={"rabbit@c": CopyProgress(1, 2)}), 50)
+    assert tracker.progress(101) == ()

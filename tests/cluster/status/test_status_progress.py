@@ -84,3 +84,10 @@ def test_an_announcement_carries_terabytes_and_an_earlier_release_announces_none
     assert fields.announcement(document).progress == huge
     del document["progress"]
     assert fields.announcement(document).progress == ()
+
+
+def test_a_copy_that_the_lease_holder_and_a_retiring_member_both_follow_is_shown_once():
+    begun = replace(COPYING, total=2 * GIB)
+    for of_a, of_b in ((begun, COPYING), (COPYING, begun), (COPYING, STALLED)):
+        announcements = {A: said(A, progress=(of_a,)), B: said(B, progress=(of_b,)), C: said(C)}
+        assert status(store(announcements)).progress == (COPYING,)

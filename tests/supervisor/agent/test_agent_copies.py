@@ -1,0 +1,21 @@
+"""Which members announce the progress of copies."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.queues.facts import CopyProgress, QueueReport
+from rmqcluster.cluster.core.records import Identity
+from rmqcluster.supervisor.agent.agent import Agent
+from tests.support.builders.monitor_builder import holder
+from tests.support.builders.rule_builder import A, B
+
+
+@pytest.mark.parametrize("role", [{"lease_since": 1.0}, {"busy": OperationKind.RETIRE}])
+def test_copies_are_announced_only_with_the_lease_or_during_a_retirement(role):
+    agent = Agent(Identity(A, "run of a"), Policy(), Mock())
+    bystander = holder().but(queues=QueueReport(copies={B: CopyProgress(1, 4)}), lease_since=None)
+    assert [work.ratio for work in agent._follow_copies(bystander.but(**role))] == [0.25]
+    assert agent._follow_copies(bystander) == ()
