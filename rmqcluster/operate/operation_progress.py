@@ -161,6 +161,8 @@ class _Following:
         events = self._store.wait_for_event(last_id, POLL_SECONDS)
         view = self._store.snapshot()
         self._watch.follow(announced_progress(view))
+        if view.operation is not None and view.operation.id == self._id:  # each renewal moves the deadline
+            self._seconds = max(self._seconds, math.floor(self._elapsed + view.operation_left_seconds))
         return events, view.operation
 
     def _read_events(self, events: list[Event]) -> OperationOutcome | None:
@@ -192,7 +194,6 @@ class _Following:
         """
         if record is not None and record.id == self._id:
             self._gone_at = self._end = None
-            self._seconds = record.seconds
             return None
         if self._end is not None and self._end.kind in ENDS:
             return replace(self._outcome(self._end.kind, self._end.text, ExitCode.DEGRADED), code=self._end.code)

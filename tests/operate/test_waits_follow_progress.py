@@ -47,7 +47,7 @@ class SlowCluster:
     def snapshot(self):
         is_recorded = self.operation is not None and self.now < self.renewed_until
         announcements = {node: said(node, operations=frozenset({"spread"})) for node in ALL}
-        return store(announcements, operation=replace(self.operation, seconds=self.now + 300) if is_recorded else None)
+        return store(announcements, operation=self.operation if is_recorded else None, operation_left_seconds=300)
 
 
 @pytest.fixture
@@ -67,7 +67,7 @@ def test_an_operation_is_followed_for_as_long_as_it_is_renewed(cluster):
 def test_an_operation_whose_record_has_gone_is_not_awaited(cluster):
     cluster.renewed_until = HOUR
     assert waiting.spread_replicas(cluster.session, None, print).word == "unknown"
-    assert HOUR <= cluster.now < HOUR + 300
+    assert HOUR < cluster.now < HOUR + 300
 
 
 def test_a_timeout_ends_the_wait_for_an_operation_that_advances(cluster):
