@@ -14,11 +14,12 @@
 %% - `raft` ends the broker if its Raft systems crash.
 %% - `sockets` finds the connections that were closed while it was cut off.
 %% - `window` keeps its deep quorum queues from flooding a member that catches up.
+%% - `intake` keeps it from catching up faster than it can flush.
 %%
 %% This module also has the functions that the jobs share.
 -module(rmqcluster_janitor).
 -export([ensure/3, removes_queues/0, removes_unreachable/0, is_temporary/1, looked_after/1, recorded_pid/1, attempt/2]).
--export([select_queues/2, silence_limit_ms/0, note/3, notes/0]).
+-export([select_queues/2, silence_limit_ms/0, note/3, notes/0, replicas/0, run_in/2]).
 
 tick_ms() -> 5000.
 notes_max() -> 20.
@@ -78,6 +79,18 @@ recorded_pid(Queue) ->
         {error, {khepri, node_not_found, _}} -> none
     end.
 
+%% Returns {RaName, Pid} for each replica of a quorum queue that runs on this broker.
+replicas() ->
+    [{Name, Pid} || Name <- ets:select(ra_state, [{'$1', [], [{element, 1, '$1'}]}]),
+        ra_directory:uid_of(quorum_queues, Name) =/= undefined, Pid <- [whereis(Name)], is_pid(Pid)].
+
+%% Asks each of these processes to replace its state with Function(State), and does not wait. `sys:replace_state` would
+%% be answered with a copy of the whole state, which grows with a queue. So the answers go to a process that has ended.
+run_in(Pids, Function) ->
+    {Nobody, Monitor} = spawn_monitor(fun() -> ok end),
+    receive {'DOWN', Monitor, _, _, _} -> ok end,
+    lists:foreach(fun(Pid) -> Pid ! {system, {Nobody, janitor}, {replace_state, Function}} end, Pids).
+
 %% Calls Function if this broker serves, and returns its result. Returns Otherwise if the broker does not serve, or if
 %% the call fails. A function that keeps failing is reported once.
 attempt(Function, Otherwise) ->
@@ -135,7 +148,8 @@ loop(Jobs) ->
             attempt(fun rmqcluster_janitor_clients:report/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
             PeerJobs = [{Job, Node} || Job <- [peer, link, backlog, leaders], Node <- Peers],
-            Missing = [raft, orphans, namesakes, sockets, window, {leaders, node()} | PeerJobs] -- maps:values(Jobs),
+            OwnJobs = [raft, orphans, namesakes, sockets, window, intake, {leaders, node()}],
+            Missing = (OwnJobs ++ PeerJobs) -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
             loop(maps:remove(Pid, Jobs));
@@ -150,6 +164,7 @@ run(raft) -> rmqcluster_janitor_raft:watch();
 run(orphans) -> rmqcluster_janitor_orphans:watch();
 run(sockets) -> rmqcluster_janitor_sockets:watch();
 run(window) -> rmqcluster_janitor_window:watch();
+run(intake) -> rmqcluster_janitor_intake:watch();
 run(namesakes) -> register(rmqcluster_janitor_namesakes, self()), rmqcluster_janitor_namesakes:watch(#{});
 run({backlog, Node}) -> rmqcluster_janitor_backlog:watch(Node);
 run({leaders, Node}) -> rmqcluster_janitor_leaders:watch(Node);

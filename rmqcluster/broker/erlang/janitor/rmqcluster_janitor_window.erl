@@ -8,7 +8,7 @@
 %% The window is only flow control, and is not stored. Ra can change it only by restarting a replica, so it is set in
 %% the replica's state.
 -module(rmqcluster_janitor_window).
--export([watch/0, resize/1]).
+-export([watch/0]).
 
 poll_ms() -> 5000.
 deep_bytes() -> 16 * 1024 * 1024.
@@ -33,15 +33,9 @@ watch(Before) ->
 %% Maps the process of each replica to the last index that it has applied.
 positions() ->
     maps:from_list([{Pid, ra_counters:counters({Name, node()}, [last_applied])}
-        || Name <- ets:select(ra_state, [{'$1', [], [{element, 1, '$1'}]}]),
-           ra_directory:uid_of(quorum_queues, Name) =/= undefined, Pid <- [whereis(Name)], is_pid(Pid)]).
+        || {Name, Pid} <- rmqcluster_janitor:replicas()]).
 
-%% Asks these replicas to resize their windows. `sys:replace_state` would be answered with a copy of the whole state,
-%% which grows with the queue. So the answers go to a process that has ended.
-resize(Pids) ->
-    {Nobody, Monitor} = spawn_monitor(fun() -> ok end),
-    receive {'DOWN', Monitor, _, _, _} -> ok end,
-    lists:foreach(fun(Pid) -> Pid ! {system, {Nobody, window}, {replace_state, fun resized/1}} end, Pids).
+resize(Pids) -> rmqcluster_janitor:run_in(Pids, fun resized/1).
 
 %% Runs in the replica's process. If it fails, as it does on records of another layout, `sys` keeps the old state.
 resized({RaftState, Data} = State) ->
