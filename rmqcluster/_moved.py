@@ -4,6 +4,7 @@
 """
 
 import sys
+from collections.abc import Callable
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import CodeType, ModuleType
@@ -81,6 +82,17 @@ def present_name(name: str) -> str:
     for part in parts:
         path = PATHS.get(f"{path}.{part}", f"{path}.{part}")
     return path
+
+
+def names_of(path: str) -> Callable[[str], object]:
+    """Return a `__getattr__` for a module whose released names have moved to the module `path`."""
+
+    def look_up(name: str) -> object:
+        if name.startswith("_"):  # Every import asks for `__path__`.
+            raise AttributeError(name)
+        return getattr(import_module(path), name)
+
+    return look_up
 
 
 class Redirector:

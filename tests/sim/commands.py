@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import TYPE_CHECKING
 
+from rmqcluster.broker.node import orphaned_calls
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import recovered_id
 from rmqcluster.cluster.core.queues import facts as q
@@ -136,8 +137,21 @@ class SimCommands:
         self._process.block(self._world.random.uniform(0.2, 1.0))
         return self._world.tables.load(self._process.broker, missed)
 
-    def within(self, seconds: float) -> AbstractContextManager[None]:
+    def within(self, seconds: float | Callable[[], float]) -> AbstractContextManager[None]:
         return nullcontext()  # no command here outlives its operation
+
+    def await_end(self, has_exited: Callable[[], bool]) -> bool:
+        process = self._process
+        return orphaned_calls.await_end(
+            self._orphaned_calls, has_exited, sleep=process.block, monotonic=process.clock.monotonic
+        )
+
+    def _orphaned_calls(self, _expression: str) -> object:
+        process = self._process
+        if process.broker.phase is BrokerPhase.DOWN or process.broker.silent:
+            raise CommandFailed("the broker does not answer (simulated)")
+        acts = [act for act in self._world.checker.acts.under_way if act.process is process]
+        return {process.node: [[str(act), self._world.kernel.events] for act in acts]}
 
     def prepare_boot(self) -> None:
         self._world.checker.acts.gives_up_others(self._process)

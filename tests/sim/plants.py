@@ -289,8 +289,8 @@ NO_EPOCH = Plant("no epoch", store=UnfencedStore)
 ANY_BEAT = Plant("another's lease extended", store=KeepingStore)
 NOT_HELD = Plant(
     "wiped node not held",
-    without(MEMBER_RULES, 238, 240, 250, 255),
-    without(MONITOR_RULES, 743, 876),
+    without(MEMBER_RULES, 240, 250, 255),
+    without(MONITOR_RULES, 876),
     runner=WelcomingRunner,
 )
 ANY_VOLUME = Plant("volume of another name", without(MEMBER_RULES, 274, 443), runner=WelcomingRunner)
@@ -299,7 +299,7 @@ NO_OBSTACLE = Plant("obstacle skipped", monitor_rules=replacing_at_once(MONITOR_
 BLIND_FORGET = Plant("forget without a look", runner=BlindRunner)
 NO_RECORD = Plant("operation record ignored", store=PrivateRecordStore)
 NO_PAST = Plant(
-    "older copy believed", without(MEMBER_RULES, 628), without(MONITOR_RULES, 715, 741), store=TrustingStore
+    "older copy believed", without(MEMBER_RULES, 628), without(MONITOR_RULES, 704, 741), store=TrustingStore
 )
 NO_TARGET = Plant("target ignored", missing=to_default)
 NOT_FORGOTTEN = Plant(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from rmqcluster.cluster.core import versions
-from rmqcluster.cluster.core.actions import StoreAction
+from rmqcluster.cluster.core.actions import RenewOperation, StoreAction
 from rmqcluster.cluster.core.disk import HANG_SECONDS, DiskHealth, DiskState, FileCheck
 from rmqcluster.cluster.core.model import BrokerPhase, Disk, DiskReport, Lease, Marker, Stage, StoreView, View
 from rmqcluster.cluster.core.operations import Operation
@@ -176,6 +176,8 @@ class SimStore:
             return done
 
         done: bool = self._call("store.apply", act)
+        if isinstance(action, RenewOperation):
+            self._process.fence_read_at = self._world.kernel.now
         return done
 
     def read_lease(self) -> Lease | None:

@@ -49,15 +49,11 @@ def run_world(seed: int, options: Options, plant: Plant = NOTHING, tracing: bool
 
 
 def converge(world: World) -> float:
-    """End all faults and let the world become whole. Returns the virtual seconds it took.
-
-    A command whose end nobody heard keeps its record until its deadline, before anything else may begin.
-    """
+    """End all faults and let the world become whole. Returns the virtual seconds it took."""
     world.heal()
     began = world.kernel.now
     limit = began + CONVERGE_SECONDS + world.checker.links.back_off_seconds()
     while missing := world.checker.missing():
-        limit = max(limit, world.open_until() + CONVERGE_SECONDS)
         if world.kernel.now > limit:
             raise Violation("L2", f"not whole {world.kernel.now - began:.0f} s after the last fault: {missing}")
         world.kernel.run_until(world.kernel.now + POLL_SECONDS)

@@ -13,7 +13,7 @@ from rmqcluster.cluster.core.actions import (
     TakeLease,
 )
 from rmqcluster.cluster.core.model import BrokerPhase, JoinMode, Policy, Stage
-from rmqcluster.cluster.core.operations import COMMAND_SECONDS, OperationKind
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import ExitCode
 from tests.sim.brokers import Cluster, Db, SimBroker, SimDisk
 from tests.sim.checkers import Checker
@@ -527,19 +527,6 @@ class World:
         if not self.healing:
             self.start_later(process.node, down_seconds)
             process.kill_here()
-
-    def open_until(self) -> float:
-        """Until when the operation under way keeps its record because nobody knows how its command ended."""
-        found = self.state.operation
-        left_open = {p.agent.memory.left_open for p in self.running()}
-        left = self.state.seconds_left(self.state.keys.operation) or 0.0
-        if found is None:
-            return 0.0
-        timed_out_at = self.processes[found.grower].agent.memory.growth_timed_out_at if found.grower else None
-        if timed_out_at is not None:
-            waited = self.processes[found.grower].clock.monotonic() - timed_out_at
-            return self.kernel.now + COMMAND_SECONDS - waited
-        return self.kernel.now + left if found.id in left_open else 0.0
 
     def lose_majority(self) -> None:
         """All die at once, and most volumes come back empty, or all."""

@@ -198,6 +198,7 @@ class Provisioner:
         self.join = acts.join
         self.strange_contents = acts.strange_contents
         self.within = acts.within
+        self.await_end = acts.await_end
         self._settling = Retry(SETTLE_SECONDS, _POLL_SECONDS, sleep=sleep, monotonic=monotonic)
 
     def glance_at_queues(self) -> QueueReport:

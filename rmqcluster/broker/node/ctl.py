@@ -16,7 +16,7 @@ import json
 import math
 import re
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from pathlib import Path
@@ -35,6 +35,7 @@ from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.erlang import as_json, called, direct_call, evaluator, function, json_call, quoted
+from rmqcluster.broker.node import orphaned_calls
 from rmqcluster.broker.node.view_socket import NotOpen, ViewSocket
 from rmqcluster.broker.replicas import federation
 from rmqcluster.broker.replicas.commands import Replicas
@@ -65,7 +66,8 @@ _UNLINKED = function("node/unlinked")
 _IGNORE_PARTITIONS = json_call(function("khepri/ignore_partitions"))
 _REASON_LIMIT = 300
 
-_ENDS_AT = ContextVar("ends_at", default=math.inf)  # the calling thread's deadline from `within`, in monotonic seconds
+# Returns the time until the calling thread's deadline from `within`.
+_SECONDS_LEFT: ContextVar[Callable[[], float]] = ContextVar("seconds_left", default=lambda: math.inf)
 
 # The tools run in a directory that every user can enter. In any other, Erlang prints an error for each module
 # that it loads.
@@ -109,16 +111,21 @@ class Ctl:
         self._read_by_program(f"{federation.GUARD_SIGTERM}, {opening}", deadline_seconds)
 
     @contextmanager
-    def within(self, seconds: float) -> Iterator[None]:
+    def within(self, seconds: float | Callable[[], float]) -> Iterator[None]:
         """Refuse, inside the block, to start any command that could still be running `seconds` from now.
 
-        This applies only to the calling thread.
+        For a deadline that moves, pass a function that returns the time left. This applies only to the calling thread.
         """
-        token = _ENDS_AT.set(time.monotonic() + seconds)
+        began_at = time.monotonic()
+        token = _SECONDS_LEFT.set(seconds if callable(seconds) else lambda: began_at + seconds - time.monotonic())
         try:
             yield
         finally:
-            _ENDS_AT.reset(token)
+            _SECONDS_LEFT.reset(token)
+
+    def await_end(self, has_exited: Callable[[], bool]) -> bool:
+        """Wait until a command that timed out has ended, or the broker `has_exited`. Return False if it hangs."""
+        return orphaned_calls.await_end(self.read_json, has_exited)
 
     def run(self, tool: str, *arguments: str, deadline_seconds: float, input_bytes: bytes = b"", node: str = "") -> str:
         """Run one of RabbitMQ's tools, and return its standard output.
@@ -346,7 +353,7 @@ class Ctl:
 
 def _check_time_left(description: str, deadline_seconds: float) -> None:
     """Raise CommandFailed if a command with this deadline could outlast the block of `Ctl.within` that it is in."""
-    seconds_left = _ENDS_AT.get() - time.monotonic()
+    seconds_left = _SECONDS_LEFT.get()()
     if seconds_left < deadline_seconds:
         raise CommandFailed(
             f"{description} was not started: it may take {deadline_seconds:.0f} s, "

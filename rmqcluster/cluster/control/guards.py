@@ -22,18 +22,15 @@ from rmqcluster.cluster.status.model import Verdict
 
 
 def busy(view: StoreView) -> str | None:
-    """Refuse while an operation is under way, and say what it is, since when it runs, and for how long at most.
-
-    All of these times come from Redis' clock.
-    """
+    """Refuse while an operation is under way, and say what it is and since when it runs, by Redis' clock."""
     operation = view.operation
     if operation is None:
         return None
     seconds_left = max(0.0, view.operation_left_seconds)
     age = duration(operation.seconds - seconds_left)
     return (
-        f"busy: {shown(in_words(operation), 300)} since {utc(operation.since)} ({age} ago); "
-        f"its deadline is in {seconds_left:.0f} s. Nothing was requested. Try again then, or see: {STATUS}"
+        f"busy: {shown(in_words(operation), 300)} since {utc(operation.since)} ({age} ago). "
+        f"Nothing was requested. Try again when it has ended, or see: {STATUS}"
     )
 
 

@@ -191,13 +191,17 @@ class RenewOperation:
 
 @dataclass(frozen=True, slots=True)
 class EndOperation:
-    """Delete the record if it is still that of `operation`. `outcome` is "done", "failed" or "refused"."""
+    """Delete the record if it is still that of `operation`, and no other node has claimed it since.
+
+    `outcome` is "done", "failed" or "refused".
+    """
 
     operation: Operation
     outcome: str
     text: str
     rule: int = 0  # the number of the rule that ended the operation or carried it out
     code: str = ""  # identifies the outcome for programs, which must not match `text`
+    if_unchanged: bool = False  # the record also stays if it was renewed since it was read
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,7 +30,7 @@ from rmqcluster.cluster.core.disk import Stage as Stage
 from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.links import Aside, LinkFindings, LinkView
 from rmqcluster.cluster.core.logins import LoginCheck
-from rmqcluster.cluster.core.operations import Operation
+from rmqcluster.cluster.core.operations import Operation, OperationWatch
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
@@ -140,6 +140,7 @@ class Announcement:
     pending_version: str | None = None  # a newly installed RabbitMQ, for which the member has to be restarted
     progress: tuple[WorkProgress, ...] = ()  # its own long boot, and the copies that it follows
     was_killed_before: bool | None = None  # as in `BrokerState`; None from older releases
+    renews_operations: bool = False  # False from releases up to 0.17.0
 
     @property
     def has_identity(self) -> bool:
@@ -359,7 +360,7 @@ class Observation(_Answered):
     # How old the current operation already was at our last reading that lacked it (`evidence.operation_read_late`).
     operation_read_late_seconds: float = 0.0
     handled: frozenset[str] = frozenset()  # the steps of operations that this process has begun (`operations.step`)
-    growth_timed_out_at: float | None = None  # when a command that adds a joiner's replicas last timed out
+    growth_timed_out_at: float | None = None  # no longer set; released code may pass it
     queues: QueueReport | None = None  # the last queue inspection; None if there is none, or it is outdated
     queues_at: float = 0.0  # when that inspection began
     converting_at: float = 0.0  # when a conversion or another operation run by a command was last seen; 0 if never
@@ -376,6 +377,7 @@ class Observation(_Answered):
     faulty_at: float = 0.0  # when that was last the case
     aside: Aside | None = None
     was_unprovisioned: bool = False  # its broker last had no stamp, and no other lease holder was seen since
+    operation_watch: OperationWatch | None = None
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "answers", {})

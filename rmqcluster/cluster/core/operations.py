@@ -63,8 +63,8 @@ class Operation:
     """The record in Redis of the operation under way, which both requests it and locks out all others.
 
     The record outlives whoever wrote it, so that nothing else begins while a timed-out command may still be running
-    (promise S5 in `docs/promises.md`). It ends when the operation does, or at its deadline, which allows for the worst
-    case of all its commands.
+    (promise S5 in `docs/promises.md`). Members renew it while the operation advances (`renewal.py`). Each renewal also
+    moves its deadline, at which Redis drops it even if nobody can tell what its owner is doing.
     """
 
     id: str
@@ -85,6 +85,19 @@ class Operation:
     # leave.
     lost: frozenset[str] | None = None
     grower: str = ""  # for a join: the member whose command may be adding the subject's replicas
+    renewals: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class OperationWatch:
+    """What one member has seen of the current operation over time. Times are monotonic seconds."""
+
+    record: Operation  # as it was last read
+    renewed_at: float  # when it was last seen to change
+    advanced_at: float  # when the operation last made progress
+    milestones: frozenset[str] = frozenset()  # the stages that it has reached
+    beats: frozenset[tuple[str, int]] = frozenset()  # each instance, and the number of its heartbeat at `renewed_at`
+    expires_at: float = 0.0
 
 
 class By(Enum):
@@ -100,9 +113,8 @@ class By(Enum):
 class Kind:
     """The properties of one kind of operation: a row of `KINDS`.
 
-    `seconds` is the sum of the worst cases of its broker commands, since many of them ignore `--timeout`.
-    `deadline_seconds` adds to that, so that no part of the operation should still be running at the deadline. For the
-    kinds that a command carries out it is short instead, because the command keeps renewing the record.
+    `seconds` sets a new record's deadline. It is the sum of the worst cases of the broker's commands, because a member
+    of 0.17.0 or earlier never renews the record. For the kinds that a command carries out, it is short.
     """
 
     by: By
@@ -167,10 +179,20 @@ def stop_preparation_seconds(policy: Policy) -> float:
 
 
 def deadline_seconds(kind: OperationKind, policy: Policy) -> float:
-    """Return how long an operation of this kind may take at most, including a joiner's boot or a member's shutdown."""
+    """Return the time until a new record's deadline, which allows for a joiner's boot or a member's shutdown."""
     row = KINDS[kind]
     boot_seconds = policy.slow_boot_seconds + 20.0 if row.joins else 0.0
     return row.seconds + boot_seconds + (policy.stop_seconds if kind is OperationKind.STOP else 0.0)
+
+
+def renewal_seconds(kind: OperationKind, policy: Policy) -> float:
+    """Return the time from a renewal to the record's deadline, which outlasts any single command."""
+    return min(COMMAND_SECONDS, deadline_seconds(kind, policy))
+
+
+def patience_seconds(kind: OperationKind, policy: Policy) -> float:
+    """Return how long an operation is continued without progress. Nothing else could help where `recover` runs."""
+    return deadline_seconds(kind, policy) if kind is OperationKind.RECOVER else COMMAND_SECONDS
 
 
 def executor_of(kind: OperationKind, subject: str) -> str:

@@ -83,6 +83,7 @@ class Heartbeat:
     # The time of this member's last write that it has read back. A Redis that has gone back to before that write
     # refuses the heartbeat.
     written_at: float = 0.0
+    renews: str = ""  # the id of the operation whose record is renewed
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from rmqcluster.cluster.core import evidence, limping, upkeep
+from rmqcluster.cluster.core import evidence, limping, renewal, upkeep
 from rmqcluster.cluster.core.adoption import consent_heard
 from rmqcluster.cluster.core.generations import memory
 from rmqcluster.cluster.core.hosts import own_address
@@ -23,7 +23,7 @@ from rmqcluster.cluster.core.model import (
     Stage,
     View,
 )
-from rmqcluster.cluster.core.operations import JOINS, Operation, OperationKind
+from rmqcluster.cluster.core.operations import JOINS, Operation, OperationKind, deadline_seconds
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, only_on
 from rmqcluster.cluster.core.records import (
     DAMAGED,
@@ -110,6 +110,7 @@ def announcement(
         restart_seconds=_in_steps(seconds_until_restart(o)),
         flags=o.disk.flags,
         operations=_KNOWN_OPERATIONS,
+        renews_operations=True,
         adopting=o.disk.adopting,
         answers=_answers(o),
         seen_cluster_id=None if o.disk.kind is DiskKind.DATA else o.seen_cluster_id,
@@ -237,16 +238,26 @@ def troubles(o: Observation, decision: Decision, known: Iterable[str]) -> str:
 def heartbeat(o: Observation, said: Announcement, held: Held | None) -> Heartbeat:
     """Build the next write to Redis: the announcement `said`, and what is kept alive with it.
 
-    That may be this member's registration, its lease, its founding claim, and the operation `held` until its deadline.
+    That may be this member's registration, its lease, its founding claim, and the record of an operation. The
+    record of the one that is `held` is also restored if Redis has lost it.
     """
     may_found = evidence.stage(o) is Stage.FOUNDING or o.disk.kind in (DiskKind.BLANK, DiskKind.UNCOMMITTED)
     operation, overdue_at = held if held is not None and held[1] > o.now else (None, o.now)
     keep_claim = may_found and o.stop_asked_at is None
-    return Heartbeat(said, evidence.registers(o), not cannot_act(o), keep_claim, operation, overdue_at - o.now)
+    renewed = renewal.to_renew(o, held[0] if held is not None else None, is_held=said.held is not None)
+    return Heartbeat(
+        said,
+        evidence.registers(o),
+        not cannot_act(o),
+        keep_claim,
+        operation,
+        overdue_at - o.now,
+        renews=renewed.id if renewed is not None else "",
+    )
 
 
-def held_operation(o: Observation, before: Held | None, left_open: str) -> Held | None:
-    """Return the operation whose record this member keeps alive, with its deadline, or None.
+def held_operation(o: Observation, before: Held | None, left_open: str = "") -> Held | None:
+    """Return the operation whose record this member would restore, with its deadline, or None.
 
     That is an operation which it is carrying out, which it has left open (`left_open` is its id), or for which its
     broker is booting. `before` is what it held until now.
@@ -254,10 +265,14 @@ def held_operation(o: Observation, before: Held | None, left_open: str) -> Held 
     own_join = evidence.operation_on_me(o, *JOINS)
     is_starting = o.broker.phase is BrokerPhase.STARTING
     if own_join is not None and o.store is not None and is_starting:
-        return own_join, o.store.at + o.store.operation_left_seconds
-    if before is None or o.busy is not None or before[0].id == left_open:
-        return before
-    if before[0].grower and upkeep.growth_may_go_on(o):
+        # A changed heartbeat is written at once, so it must not have what its own renewal changes.
+        unrenewed = replace(own_join, seconds=deadline_seconds(own_join.kind, o.policy), renewals=0)
+        return unrenewed, o.store.at + o.store.operation_left_seconds
+    if before is None:
+        return None
+    if o.operation_watch is not None and o.operation_watch.record.id == before[0].id:
+        before = (before[0], o.operation_watch.expires_at)
+    if o.busy is not None or before[0].id == left_open:
         return before
     boots_for_it = is_starting and before[0].subject == o.me and before[0].kind in (*JOINS, OperationKind.RECOVER)
     return before if boots_for_it else None

@@ -7,10 +7,13 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
+from typing import TYPE_CHECKING
+
+from rmqcluster._moved import names_of
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence
-from rmqcluster.cluster.core.actions import EndOperation, ExitProcess, SetAside
+from rmqcluster.cluster.core.actions import ExitProcess, SetAside
 from rmqcluster.cluster.core.model import DiskKind, Observation
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.remarks import HoldKind
@@ -33,6 +36,9 @@ from rmqcluster.cluster.rules.shared import (
 )
 from rmqcluster.errors import ExitCode
 
+if not TYPE_CHECKING:
+    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
+
 
 def owner_alive(o: Observation) -> bool:
     """Tell whether the instance that owns this node name has been seen to send two heartbeats."""
@@ -54,15 +60,6 @@ def data_given_up(o: Observation) -> bool:
     """Tell whether the operator has given up this disk's data, with `rejoin` or `replace`, and it is not moved yet."""
     replacement = evidence.operation_on_me(o, OperationKind.REPLACE)
     return may_rejoin(o) or (replacement is not None and replacement.consent and replacement.id not in o.handled)
-
-
-def replacement_needs_consent(o: Observation) -> bool:
-    """Tell whether this node is being replaced automatically, but now has data that only the operator may give up.
-
-    That happens if another volume is mounted during the replacement, or if an obstacle to a rebuild arises.
-    """
-    replacement = evidence.operation_on_me(o, OperationKind.REPLACE)
-    return replacement is not None and not replacement.consent and (has_member_data(o) or volume_of_another_node(o))
 
 
 def no_longer_listed(o: Observation) -> bool:
@@ -99,12 +96,6 @@ def set_aside(o: Observation) -> Outcome:
     """Move the old data aside, so that this node can join as a new member."""
     text = "its old data is moved aside; then it joins as a new member"
     return Outcome((SetAside(under_way(o)),), text, "rejoining")
-
-
-def end_replacement(o: Observation) -> Outcome:
-    """End this node's replacement as failed, so that the operator can follow the advice of its hold."""
-    text = f"{o.me} was forgotten, but now has data that only the operator may give up: see status"
-    return Outcome((EndOperation(under_way(o), "failed", text),), text, "waiting")
 
 
 def refuse_duplicate(o: Observation) -> Outcome:
@@ -146,8 +137,6 @@ RULES = section(broker_down,
     Rule(210, (name_taken, owner_proven_dead), take_name, "the last owner of this name is dead"),
     Rule(220, (name_taken, owner_alive), refuse_duplicate, "one name, one live instance"),
     Rule(230, (name_taken,), watch_owner, "a restart within the TTL is not a twin"),
-    Rule(257, (replacement_needs_consent, not_listed), end_replacement,
-         "its operation record would block the operator's command until its deadline"),
     Rule(258, (has_member_data, foreign, not_listed, join_is_granted, data_given_up), set_aside,
          "the operator gave up the foreign data; a copy is kept"),
     Rule(260, (has_member_data, foreign), hold_foreign, "two clusters must never mix"),

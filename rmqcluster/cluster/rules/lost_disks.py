@@ -8,11 +8,13 @@ all files, and the matching row with the lowest number decides.
 """
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
+from rmqcluster._moved import names_of
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence, generations
-from rmqcluster.cluster.core.actions import AcceptFiles, EndOperation, StopBroker
+from rmqcluster.cluster.core.actions import AcceptFiles, StopBroker
 from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.cluster.core.operations import JOINS, OperationKind
@@ -30,7 +32,6 @@ from rmqcluster.cluster.rules.shared import (
     join,
     join_is_granted,
     join_would_cost_majority,
-    no_grower,
     no_operation,
     no_place_left,
     not_listed,
@@ -41,6 +42,9 @@ from rmqcluster.cluster.rules.shared import (
     wait_for_operation,
     was_a_member,
 )
+
+if not TYPE_CHECKING:
+    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 STRANGER_BOOTS = 3  # after so many exits, a joiner's data is taken not to belong to the cluster that lists its name
 
@@ -85,17 +89,6 @@ def name_still_listed(o: Observation) -> bool:
     """
     operation = evidence.operation_on_me(o, *(JOINS if data_lost(o) else (OperationKind.REPLACE,)))
     return operation is not None and not join_is_granted(o)
-
-
-def join_cannot_succeed(o: Observation) -> bool:
-    """Tell whether this node was admitted, and has lost its disk since.
-
-    The members then list it for the lost disk, so this join cannot complete. A replacement is exempt.
-    """
-    is_listed = (
-        blank_under_known_name(o) or founded_under_known_name(o) or (data_lost(o) and bool(evidence.listed_by(o)))
-    )
-    return is_listed and join_is_granted(o) and evidence.operation_on_me(o, OperationKind.REPLACE) is None
 
 
 def no_blocker(o: Observation) -> bool:
@@ -242,12 +235,6 @@ def wait_for_forget(o: Observation) -> Outcome:
     return Outcome(text=text, state=REPLACING)
 
 
-def end_join(o: Observation) -> Outcome:
-    """End this node's join as failed, so that its replacement can begin."""
-    text = f"{o.me} was admitted and has lost its disk since: it is replaced first"
-    return Outcome((EndOperation(under_way(o), "failed", text),), text, "waiting")
-
-
 # fmt: off
 RULES = (
     *section(broker_down,
@@ -260,7 +247,6 @@ RULES = (
              "another node has taken its place"),
         Rule(237, (data_lost, not_listed, no_blocker, target_known, no_operation), request_join,
              "its old membership is already forgotten: it joins as a new member"),
-        Rule(238, (join_cannot_succeed, no_grower), end_join, "its operation record would block its own replacement"),
         Rule(240, (data_lost,), hold_lost_disk, "a member without its data is a new node with an old name"),
         Rule(250, (blank_under_known_name,), hold_lost_disk, "the cluster still lists the old member"),
         Rule(255, (founded_under_known_name,), hold_lost_disk, "the members list this name for another disk"),

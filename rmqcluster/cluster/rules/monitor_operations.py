@@ -9,7 +9,10 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.cluster.core import evidence, limping, upkeep
+from typing import TYPE_CHECKING
+
+from rmqcluster._moved import names_of
+from rmqcluster.cluster.core import evidence, limping, renewal, upkeep
 from rmqcluster.cluster.core.actions import (
     EndOperation,
     Perform,
@@ -18,8 +21,8 @@ from rmqcluster.cluster.core.actions import (
     SetMaster,
     TakeLease,
 )
-from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
-from rmqcluster.cluster.core.operations import KINDS, LATE, By, OperationKind, in_words, is_automatic
+from rmqcluster.cluster.core.model import BrokerPhase, Observation
+from rmqcluster.cluster.core.operations import KINDS, LATE, By, OperationKind, in_words
 from rmqcluster.cluster.core.queues.helpers import helpers
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
@@ -27,16 +30,12 @@ from rmqcluster.cluster.rules.failing_disk import disk_unusable
 from rmqcluster.cluster.rules.monitor_joins import (
     admit,
     complete_join,
-    end_for_lost_data,
     grow_for_join,
     join_is_complete,
     join_under_way,
-    joiner_is_listed,
     joiner_lacks_replicas,
-    joiner_lost_its_data,
     joiner_to_admit,
     own_growth_is_over,
-    refuse_join,
     release_growth,
 )
 from rmqcluster.cluster.rules.shared import (
@@ -52,14 +51,14 @@ from rmqcluster.cluster.rules.shared import (
     under_way,
 )
 
-HANG_SECONDS = 60.0  # how long an executor must be missing before its operation is ended
-UNCLAIMED_SECONDS = 60.0  # how long an operator's request waits for a member to take the lease and begin it
+if not TYPE_CHECKING:
+    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
+
 UNFINISHED_SECONDS = 10.0  # between inspections while a conversion is unfinished
 # How many roll calls in a row are waited for. Anybody who can write to Redis could start one after another.
 ROLL_CALLS_MAX = 2
 # A rule's own actions carry these operations out, without any command to the broker.
 BY_A_RULE = (OperationKind.FAILOVER, OperationKind.ADOPT)
-WITHOUT_DATA = (DiskKind.BLANK, DiskKind.AMNESIC, DiskKind.UNCOMMITTED)
 
 
 def cannot_act(o: Observation) -> bool:
@@ -130,70 +129,17 @@ def operation_is_late(o: Observation) -> bool:
     return is_rejoin or (not KINDS[operation.kind].by_subject and operation.executor in ("", o.me))
 
 
-def operation_abandoned(o: Observation) -> bool:
-    """Tell whether this member claimed the current operation as the lease holder, and cannot continue it.
+def record_has_lapsed(o: Observation) -> bool:
+    """Tell whether no member has renewed the record of the current operation in time."""
+    return renewal.has_lapsed(o)
 
-    The record names it as the executor, but it no longer holds the lease, and this process has not begun the operation
-    or has had to start it over. That is typical after a restart.
-    """
-    operation = evidence.operation(o)
-    if operation is None or KINDS[operation.kind].by_subject or operation.ready or operation.executor != o.me:
+
+def owners_are_idle(o: Observation) -> bool:
+    """Tell whether every member that might be running a step of the current operation is known not to."""
+    watch = o.operation_watch
+    if watch is None or o.store is None:
         return False
-    return o.busy is None and operation.id not in o.handled and not upkeep.holds_lease(o)
-
-
-def request_is_stranded(o: Observation) -> bool:
-    """Tell whether the current operation waits for a lease holder to begin it, and no member holds the lease.
-
-    The lease holder's own request counts at once, because the next holder repeats it if it is still needed.
-    """
-    operation = evidence.operation(o)
-    if operation is None or KINDS[operation.kind].by_subject or operation.executor != "" or not lease_free(o):
-        return False
-    return is_automatic(operation) or store(o).operation_age_seconds >= UNCLAIMED_SECONDS
-
-
-def executor_is_gone(o: Observation) -> bool:
-    """Tell whether another member began the current operation, and neither Redis nor the brokers see it any more.
-
-    It must have been missing for a minute, because a member that only hangs looks the same, and continues its command
-    when it returns. Operations that go on while their executor's broker is down, such as a join, are exempt.
-    """
-    operation = evidence.operation(o)
-    if operation is None or operation.ready or operation.executor in ("", o.me):
-        return False
-    needs_broker = KINDS[operation.kind].by is not By.SUBJECT
-    return needs_broker and _is_gone_for_long(o, operation.executor)
-
-
-def _is_gone_for_long(o: Observation, node: str) -> bool:
-    may_be_alive = not evidence.store_is_steady(o) or node in upkeep.live_members(o)
-    is_missed_for_long = o.waited(o.missed_since.get(node, o.now), HANG_SECONDS)
-    return not may_be_alive and is_missed_for_long and evidence.is_gone(o, node)
-
-
-def executor_lost_its_disk(o: Observation) -> bool:
-    """Tell whether the executor of the current operation announces that its broker is down and its data is gone.
-
-    Whatever it had begun ended with its broker. Only a join or an `accept` can go on with such a disk.
-    """
-    operation = evidence.operation(o)
-    if operation is None or operation.ready or (KINDS[operation.kind].joins and KINDS[operation.kind].by_subject):
-        return False
-    if operation.kind is OperationKind.ACCEPT:  # This operation is meant for a disk that counts as lost.
-        return False
-    announced = evidence.others(o).get(operation.executor)
-    return announced is not None and announced.broker is BrokerPhase.DOWN and announced.disk in WITHOUT_DATA
-
-
-def grower_is_gone(o: Observation) -> bool:
-    """Tell whether the record names another member as the grower, whose broker has exited or has long been missing."""
-    operation = evidence.operation(o)
-    if operation is None or operation.grower in ("", o.me):
-        return False
-    announced = evidence.others(o).get(operation.grower)
-    has_exited = announced is not None and announced.broker is BrokerPhase.DOWN
-    return has_exited or _is_gone_for_long(o, operation.grower)
+    return all(renewal.is_idle(o, watch, node) for node in renewal.owners(o.store, watch.record))
 
 
 def subject_has_retired(o: Observation) -> bool:
@@ -280,35 +226,21 @@ def perform(o: Observation) -> Outcome:
     return Outcome((Perform(operation, lease_epoch(o)),), in_words(operation), "busy")
 
 
-def end_abandoned(o: Observation) -> Outcome:
-    """End an operation as failed, because this member began it and cannot continue it."""
-    text = f"{o.me} had begun it, and was restarted or lost the lease: unfinished work is evaluated again"
-    return Outcome((EndOperation(under_way(o), "failed", text),), text)
-
-
-def refuse_stranded(o: Observation) -> Outcome:
-    """Refuse a request that no member has begun."""
-    text = "no member holds the lease, so it was not begun. If it is still wanted, repeat it once a majority serves"
-    return Outcome((EndOperation(under_way(o), "refused", text),), text)
+def end_lapsed(o: Observation) -> Outcome:
+    """End the operation on which nobody works, unless its record is renewed at the last moment."""
+    operation = under_way(o)
+    if operation.executor:
+        outcome = "failed"
+        text = "it has stopped making progress, or its member cannot continue it: unfinished work is evaluated again"
+    else:
+        outcome = "refused"
+        text = "no lease holder has begun it. If it is still wanted, repeat it once a majority serves"
+    return Outcome((EndOperation(operation, outcome, text, if_unchanged=True),), text)
 
 
 def refuse_late(o: Observation) -> Outcome:
     """Refuse an operation that may have been carried out already."""
     return Outcome((EndOperation(under_way(o), "refused", LATE, code=Code.LATE),), LATE)
-
-
-def end_for_gone_executor(o: Observation) -> Outcome:
-    """End the operation as failed, because its executor is gone."""
-    operation = under_way(o)
-    text = f"{operation.executor}, who carried it out, is gone with its broker: unfinished work is evaluated again"
-    return Outcome((EndOperation(operation, "failed", text),), text)
-
-
-def end_for_lost_disk(o: Observation) -> Outcome:
-    """End the operation as failed, because its executor has lost its disk."""
-    operation = under_way(o)
-    text = f"{operation.executor} lost its disk, and cannot carry it out"
-    return Outcome((EndOperation(operation, "failed", text),), text)
 
 
 def complete_retirement(o: Observation) -> Outcome:
@@ -320,11 +252,11 @@ def complete_retirement(o: Observation) -> Outcome:
 
 # fmt: off
 RULES = (
-    Rule(705, (operation_abandoned,), end_abandoned, "an abandoned operation would block all others"),
+    Rule(704, (record_has_lapsed, owners_are_idle), end_lapsed,
+         "an operation that nobody works on would block all others"),
     Rule(708, (own_growth_is_over,), release_growth, "a join stays open only while its growth may be running"),
     *section(cannot_act,
         Rule(710, (lease_is_mine,), release, "only a member whose broker sees a majority holds the lease"),
-        Rule(715, (request_is_stranded,), refuse_stranded, "its record would keep `recover` and `accept` waiting"),
         Rule(720, (), idle, "this member cannot act for the cluster"),
     ),
     Rule(730, (lease_of_another,), idle, "another member holds the lease"),
@@ -334,11 +266,6 @@ RULES = (
     Rule(741, (operation_is_late,), refuse_late,
          "a request is carried out once: Redis may have been restored with an old copy of it"),
     *section(lease_is_mine,
-        Rule(742, (executor_is_gone,), end_for_gone_executor,
-             "an operation ends with its executor's broker; unfinished work is evaluated again"),
-        Rule(743, (joiner_is_listed, no_grower), refuse_join,
-             "a blank node under a listed name has to be replaced, not just joined"),
-        Rule(744, (executor_lost_its_disk,), end_for_lost_disk, "its return must not wait for a deadline"),
     ),
     Rule(745, (epoch_not_on_disk,), remember_epoch, "an epoch that was used must outlive an emptied Redis"),
     Rule(746, (lease_is_mine, failover_requested), fail_over, "the operator requested it"),
@@ -349,10 +276,7 @@ RULES = (
         Rule(749, (joiner_to_admit,), admit, "a blank node under a listed name would vote on data that it never had"),
         Rule(750, (joiner_lacks_replicas,), grow_for_join,
              "a join includes the replicas of the new member"),
-        Rule(751, (joiner_lost_its_data, no_grower), end_for_lost_data,
-             "its record would block the replacement that it needs"),
-        Rule(752, (subject_has_retired,), complete_retirement, "its record would block all others until its deadline"),
-        Rule(753, (grower_is_gone,), release_growth, "a command ends with its broker"),
+        Rule(752, (subject_has_retired,), complete_retirement, "a member that has left may be unable to say so"),
         Rule(755, (join_under_way, joiner_inspection_due), inspect_queues,
              "the replication of queues is read, never assumed"),
         Rule(758, (conversion_to_inspect,), inspect_queues,

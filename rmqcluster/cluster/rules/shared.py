@@ -7,7 +7,7 @@ may rely on that rule's conditions, which is what the assertions here refer to.
 from rmqcluster.base.commands import Advice, Command, ServiceCommand
 from rmqcluster.base.config.policy import SIZES
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import evidence, upkeep
+from rmqcluster.cluster.core import evidence, renewal, upkeep
 from rmqcluster.cluster.core.actions import (
     EndOperation,
     Inspect,
@@ -182,9 +182,12 @@ def no_grower(o: Observation) -> bool:
 
 
 def join_is_granted(o: Observation) -> bool:
-    """Tell whether the lease holder has admitted this node, after checking that no queue still lists its name."""
+    """Tell whether the lease holder has admitted this node, after checking that no queue still lists its name.
+
+    That ends when the join stalls, so that a broker that fails at every boot lets other operations have their turn.
+    """
     operation = evidence.operation_on_me(o, *JOINS)
-    return operation is not None and operation.ready
+    return operation is not None and operation.ready and not renewal.has_stalled(o)
 
 
 def cluster_name(cluster_id: str | None) -> str:

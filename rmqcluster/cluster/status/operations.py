@@ -10,7 +10,7 @@ from rmqcluster.base.commands import PROVISION, REMOVE_LEFTOVERS, UP, Advice, Co
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.hosts import ClusterKind
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase
-from rmqcluster.cluster.core.operations import KINDS, By, OperationKind, in_words
+from rmqcluster.cluster.core.operations import KINDS, OperationKind, in_words
 from rmqcluster.cluster.core.queues.helpers import PASSING_NOTES
 from rmqcluster.cluster.core.records import OLD_DISK
 from rmqcluster.cluster.core.remarks import NoteKind
@@ -43,11 +43,8 @@ def operation(picture: Picture) -> Iterator[Note]:
     current = picture.operation
     if current is None:
         return
-    # A command keeps renewing the record of its operation, so that deadline would say nothing.
-    is_renewed = KINDS[current.kind].by is By.COMMAND
-    limit = "" if is_renewed else f"; at most {duration(picture.operation_left_seconds)} left"
     yield Note(
-        f"OPERATION {shown(in_words(current), 200)} since {clock(current.since)}: {KINDS[current.kind].words}{limit}",
+        f"OPERATION {shown(in_words(current), 200)} since {clock(current.since)}: {KINDS[current.kind].words}",
         f"the {current.kind} operation ends by itself; other operations wait for it",
         harmless=current.kind is not OperationKind.CONVERT,
     )

@@ -247,7 +247,7 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short_texts: "alarms"})): "view",
     },
     {
-        flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before",
+        flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before renews_operations",
         text: "trouble held_kind origin damage pending_version",
         record(DiskHealth, {word: "state", text: "path error"}, {word: "shortage"}): "disk_health",
         word: "seen_cluster_id",
@@ -307,7 +307,7 @@ operation = record(
         maybe(node): "target",
         maybe(nodes): "lost",
     },
-    {flag: "ready", node_or_nobody: "grower"},
+    {flag: "ready", node_or_nobody: "grower", number: "renewals"},
 )
 
 

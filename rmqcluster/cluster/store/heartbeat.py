@@ -1,11 +1,13 @@
 """The write that a supervisor makes to Redis at every heartbeat.
 
 It stores the node's announcement and renews its name. As far as the `Heartbeat` asks for it, it also renews the node's
-registration, lease and claim. And it tidies the two sets of node names: `members` has the registered nodes, and `known`
-all that have announced themselves. `s` is the reading of Redis that is changed, and `me` is the supervisor.
+registration, lease, claim and operation. And it tidies the two sets of node names: `members` has the registered nodes,
+and `known` all that have announced themselves. `s` is the reading of Redis that is changed, and `me` is the supervisor.
 """
 
+from rmqcluster.cluster.core.actions import RenewOperation
 from rmqcluster.cluster.core.model import Announcement
+from rmqcluster.cluster.core.operations import renewal_seconds
 from rmqcluster.cluster.core.records import Heartbeat
 from rmqcluster.cluster.store.actor import (
     Actor,
@@ -17,6 +19,7 @@ from rmqcluster.cluster.store.actor import (
 )
 from rmqcluster.cluster.store.contents import Contents
 from rmqcluster.cluster.store.keys import EMPTIED_TTLS
+from rmqcluster.cluster.store.operation_record import renew_operation
 
 
 def write_heartbeat(s: Contents, me: Actor, heartbeat: Heartbeat) -> bool:
@@ -46,6 +49,7 @@ def write_heartbeat(s: Contents, me: Actor, heartbeat: Heartbeat) -> bool:
     elif s.claim is not None and s.claim.node == me.node and not holds_claim(s, me):
         s.drop(s.keys.founding)  # the claim is that of an earlier instance, whose node name we have taken over
     _write_operation_again(s, me, heartbeat)
+    _renew_operation(s, me, heartbeat.renews)
     return True
 
 
@@ -86,3 +90,11 @@ def _write_operation_again(contents: Contents, me: Actor, heartbeat: Heartbeat) 
         return
     if roll_call_age < EMPTIED_TTLS * me.policy.ttl_seconds and contents.clock() - roll_call_age > operation.since:
         contents.put(contents.keys.operation, operation, heartbeat.operation_left_seconds)
+
+
+def _renew_operation(contents: Contents, me: Actor, operation_id: str) -> None:
+    """Renew the record if it has this id. Its deadline never comes closer, as an earlier release may rely on it."""
+    operation = contents.operation if operation_id else None
+    if operation is not None and operation.id == operation_id:
+        seconds = max(renewal_seconds(operation.kind, me.policy), contents.seconds_left(contents.keys.operation) or 0.0)
+        renew_operation(contents, me, RenewOperation(operation, seconds))

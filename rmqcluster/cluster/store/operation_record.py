@@ -106,7 +106,8 @@ def renew_operation(s: Contents, _: Actor, act: actions.RenewOperation) -> bool:
     current = s.operation
     if current is None or current.id != act.operation.id:
         return False
-    s.put(s.keys.operation, replace(current, seconds=s.clock() - current.since + act.seconds), act.seconds)
+    seconds = max(0.0, s.clock() - current.since) + act.seconds
+    s.put(s.keys.operation, replace(current, seconds=seconds, renewals=current.renewals + 1), act.seconds)
     return True
 
 
@@ -119,6 +120,8 @@ def end_operation(s: Contents, me: Actor, act: actions.EndOperation | actions.Se
     if current is None or act.operation is None or current.id != act.operation.id:
         return False
     if current.executor not in (act.operation.executor, me.node, ""):
+        return False
+    if isinstance(act, actions.EndOperation) and act.if_unchanged and current != act.operation:
         return False
     s.drop(s.keys.operation)
     note_write(s, me)

@@ -288,7 +288,7 @@ class Agent:
             )
         if self.snapshot is not None:
             announcement = announcing.with_standing_blockers(observation, announcement, self.snapshot.said)
-        held_operation = announcing.held_operation(observation, memory.held, memory.left_open)
+        held_operation = announcing.held_operation(observation, memory.held)
         if held_operation != memory.held:
             memory.held = held_operation
         parts.worker.announce(announcing.heartbeat(observation, announcement, held_operation))

@@ -7,11 +7,12 @@ Times are monotonic seconds. An *instance* is one run of a supervisor. A `StoreV
 `View` is a broker's list of members and running nodes.
 """
 
+import math
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 
-from rmqcluster.cluster.core import evidence, limping, model, upkeep
+from rmqcluster.cluster.core import evidence, limping, model, renewal, upkeep
 from rmqcluster.cluster.core.actions import EndOperation
 from rmqcluster.cluster.core.differences import stamp_wanted
 from rmqcluster.cluster.core.disk import DiskHealth, FileCheck
@@ -28,7 +29,7 @@ from rmqcluster.cluster.core.model import (
     TablesCheck,
     View,
 )
-from rmqcluster.cluster.core.operations import KINDS, By, Operation, OperationKind
+from rmqcluster.cluster.core.operations import KINDS, By, Operation, OperationKind, OperationWatch
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.records import BrokerFacts, Counted, Counts, Histogram, Identity
 from rmqcluster.cluster.rules.damage import diagnose
@@ -87,8 +88,8 @@ class Memory:
     confirmed: tuple[str, float] = ("", 0.0)  # the operation's id at the last extra reading of its record, and when
     ending: EndOperation | None = None  # the end of our last operation, which is resent until its record is gone
     held: tuple[Operation, float] | None = None  # the operation that this member carries out, and its deadline
-    left_open: str = ""  # the id of an operation whose command timed out, and may still be running
-    growth_timed_out_at: float | None = None  # when a command that adds a joiner's replicas last timed out
+    left_open: str = ""  # no longer set; released code may pass it
+    growth_timed_out_at: float | None = None  # no longer set; released code may pass it
     unlisted_replicas: frozenset[str] = frozenset()  # of an unfinished recovery, whose next attempt finds them listed
     queues: QueueReport | None = None  # the last queue inspection; None if there is none, or it is outdated
     queues_at: float = 0.0  # when that inspection began
@@ -126,6 +127,8 @@ class Memory:
     faulty_at: float = 0.0  # when that was last the case
     aside: Aside | None = None
     had_fault_in_service: bool = False
+    operation_watch: OperationWatch | None = None
+    broker_down_at: float = -math.inf  # when the broker was last seen not to run
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False, compare=False)
 
     def begun(self, step: str) -> None:
@@ -345,6 +348,8 @@ def observe(
     memory.follow_maintenance(answers, busy)
     if broker.phase is not BrokerPhase.READY:
         memory.drained = False  # a restart of the broker ends its maintenance mode
+    if broker.phase is BrokerPhase.DOWN:
+        memory.broker_down_at = now
     if now - memory.observed_at > GAP_SECONDS:
         # This process was paused too, so it cannot know that these conditions have held all the time.
         memory.frozen_since = None
@@ -432,6 +437,9 @@ def _conclude(memory: Memory, observation: Observation) -> Observation:
     memory.follow_links(observation)
     if memory.members_changed_at != observation.members_changed_at:
         observation = replace(observation, members_changed_at=memory.members_changed_at)
+    memory.operation_watch = renewal.watched(observation)
+    if memory.operation_watch != observation.operation_watch:
+        observation = replace(observation, operation_watch=memory.operation_watch)
     memory.founding = remembered(observation)
     memory.frozen_since = (memory.frozen_since or observation.now) if broker_frozen(observation) else None
     memory.smaller_side_since = (

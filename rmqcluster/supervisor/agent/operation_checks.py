@@ -1,13 +1,13 @@
-"""The last checks before a member is removed or admitted.
+"""The last checks before a step of an operation, above all before a member is removed or admitted.
 
 They are pure. `OperationRunner` gives them a fresh inspection of the queues (`report`), a fresh reading of Redis
 (`view`), and the observation `o` on which the operation was begun. Each raises OperationRefused, or NotYet if the
 obstacle may go away by itself while the operation still has time.
 """
 
-from rmqcluster.cluster.core import upkeep
+from rmqcluster.cluster.core import evidence, renewal, upkeep
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
-from rmqcluster.cluster.core.operations import CATCH_UP_SECONDS, Operation, OperationKind
+from rmqcluster.cluster.core.operations import CATCH_UP_SECONDS, Operation, OperationKind, patience_seconds
 from rmqcluster.cluster.core.queues.facts import QueueReport, critical_without
 from rmqcluster.cluster.core.records import REPLACING
 from rmqcluster.cluster.core.versions import join_refusal
@@ -16,6 +16,17 @@ from rmqcluster.errors import OperationRefused, RmqclusterError
 
 class NotYet(RmqclusterError):
     """A prerequisite is still pending, so nothing was begun."""
+
+
+class Stalled(RmqclusterError):
+    """The operation has made no progress for too long, so no further step is begun."""
+
+
+def check_progress(operation: Operation, o: Observation) -> None:
+    """Raise Stalled if the operation has stalled. A stop has a time budget of its own."""
+    if operation.kind is not OperationKind.STOP and renewal.has_stalled(o):
+        seconds = patience_seconds(operation.kind, o.policy)
+        raise Stalled(f"it has made no progress for {seconds:.0f} s: unfinished work is evaluated again")
 
 
 def is_young(operation: Operation, o: Observation) -> bool:
@@ -66,6 +77,14 @@ def check_gone(node: str, report: QueueReport, operation: Operation, o: Observat
         raise NotYet(reason) if is_young(operation, o) else OperationRefused(f"{reason}: check its supervisor")
     if operation.kind is OperationKind.REPLACE:
         _check_replaceable(node, view, operation, o)
+
+
+def check_unlisted(subject: str, o: Observation) -> None:
+    """Check that the node that asks to join is not a wiped member, which has to be replaced instead."""
+    if evidence.store_is_steady(o) and subject in upkeep.wiped(o):
+        raise OperationRefused(
+            f"{subject} has no data on its disk and is still listed: its old membership is removed first"
+        )
 
 
 def check_place(subject: str, report: QueueReport, o: Observation) -> None:

@@ -6,8 +6,8 @@ lease holder, the lease too. Operations that could do harm also check that they 
 several steps (`Perform.part`), for each of which the rules call the runner again.
 
 An operation ends as *done*, *failed* or *refused*, which deletes its record and is always reported. If a broker command
-times out, its effect is unknown. The record then stays until its deadline, so that nothing else starts meanwhile. A
-stop, and any step after the first, is retried after a failed or timed-out command instead.
+times out, its effect is unknown. The step then lasts until the broker says that the command has ended, so that nothing
+else starts meanwhile. A stop, and any step after the first, is retried after a failure until the operation has stalled.
 """
 
 import math
@@ -24,6 +24,7 @@ from rmqcluster.cluster.core.actions import (
     ForgetName,
     Perform,
     ReadyOperation,
+    RenewOperation,
     StoreAction,
 )
 from rmqcluster.cluster.core.model import (
@@ -120,14 +121,14 @@ class OperationRunner:
     def run(self, act: Perform, o: Observation, rule: int) -> None:
         """Carry out one step of an operation, as the rule numbered `rule` has asked, and report how it went.
 
-        An expected error is never raised. It ends the operation, lets the step be retried, or leaves the outcome
-        unknown.
+        An expected error is never raised. It ends the operation, or lets the step be retried.
         """
         operation = act.operation
         try:
-            asked_at = self._clock.monotonic()
+            expires_at = self._clock.monotonic() + _renewal_seconds(operation, o)
             self._still_mine(act, o)
-            with self._commands.within(self._seconds_left(act, o, asked_at)):
+            checks.check_progress(operation, o)
+            with self._commands.within(partial(self._seconds_left, operation, expires_at)):
                 text = self._acts[operation.kind](act, o)
         except NotMine as not_mine:
             self._memory.undone(step(operation, act.part))
@@ -145,18 +146,12 @@ class OperationRunner:
         except (StoreUnavailable, NotSeen) as error:
             self._memory.undone(step(operation, act.part))  # nothing was begun, so the step is retried
             self._fail("failed", f"{operation.kind} was not begun: {error}", operation)
+        except checks.Stalled as stalled:
+            self._end(EndOperation(operation, "failed", str(stalled), rule), failed=True)
         except RmqclusterError as error:
-            if operation.kind is OperationKind.STOP or act.part > 1:
-                self._memory.undone(step(operation, act.part))
-                self._fail("waiting", f"{operation.kind}: {error}", operation)  # it is retried
-            elif isinstance(error, CommandFailed) and error.timed_out:
-                self._leave_open(
-                    "unknown", f"{error}: its effect is unknown, and nothing else starts before the deadline", operation
-                )
-            else:
-                self._end(EndOperation(operation, "failed", str(error), rule), failed=True)
+            self._after_failure(act, o, error, rule)
         except Exception as bug:
-            self._leave_open("bug", f"{operation.kind}: {bug!r}; its record stays until its deadline", operation)
+            self._fail("bug", f"{operation.kind}: {bug!r}; its record is no longer renewed", operation)
             raise
         else:
             self._memory.succeeded(operation.kind)
@@ -166,18 +161,36 @@ class OperationRunner:
         finally:
             self._memory.operated_at = self._clock.monotonic()
 
-    def _seconds_left(self, act: Perform, observation: Observation, claimed_at: float) -> float:
-        """Return the seconds until the operation's deadline, after which another operation may begin.
+    def _seconds_left(self, operation: Operation, expires_at: float) -> float:
+        """Return for how long no other operation can begin. `expires_at` is the deadline when the step began.
 
-        The result is infinite without a reading of Redis, and for a stop, which has a time budget of its own.
+        The result is infinite for a stop, which has a time budget of its own.
         """
-        operation = act.operation
-        if operation.kind is OperationKind.STOP or observation.store is None:
+        watch = self._memory.operation_watch
+        if operation.kind is OperationKind.STOP:
             return math.inf
-        ends_at = observation.store.at + observation.store.operation_left_seconds
-        if act.part == 1 and operation.executor == "":
-            ends_at = claimed_at + operation.seconds  # claiming the record has restarted its deadline
-        return ends_at - self._clock.monotonic()
+        if watch is not None and watch.record.id != operation.id:
+            return 0.0
+        if watch is not None and watch.record.renewals > operation.renewals:
+            expires_at = watch.expires_at
+        return expires_at - self._clock.monotonic()
+
+    def _after_failure(self, act: Perform, observation: Observation, error: RmqclusterError, rule: int) -> None:
+        """End the operation as failed or let the step be retried, once its command has ended."""
+        operation = act.operation
+        is_stop = operation.kind is OperationKind.STOP
+        text = str(error)
+        if isinstance(error, CommandFailed) and error.timed_out and not is_stop:
+            warning = f"{operation.kind}: {error}: its effect is unknown, and nothing else starts while it runs"
+            self._tell("unknown" if act.part == 1 else "waiting", warning, operation.id)
+            has_ended = self._commands.await_end(lambda: self._memory.broker_down_at > observation.now)
+            fate = "It has ended since" if has_ended else "It shows no progress, and is given up"
+            text = f"{error}. {fate}: unfinished work is evaluated again"
+        if is_stop or act.part > 1:
+            self._memory.undone(step(operation, act.part))
+            self._fail("waiting", f"{operation.kind}: {text}", operation)
+        else:
+            self._end(EndOperation(operation, "failed", text, rule), failed=True)
 
     def _end(self, end: EndOperation, failed: bool) -> None:
         """Queue the end of the operation for Redis. If it `failed`, the rules also back off."""
@@ -190,17 +203,6 @@ class OperationRunner:
         self._memory.ending = end
         self._submit(end)
 
-    def _leave_open(self, kind: str, text: str, operation: Operation) -> None:
-        """Report an unknown outcome. The command may still be running, so the record stays until its deadline.
-
-        If Redis is emptied before then, the heartbeat restores the record.
-        """
-        self._memory.left_open = operation.id
-        self._fail(kind, text, operation)
-        if operations.is_repair(operation):
-            result = f"the result of {operation.kind} is unknown; it was for this: {operation.why}"
-            self._submit(Event(self._me, "unknown", result, operation=operation.id, code=Code.REPAIR))
-
     def _fail(self, kind: str, text: str, operation: Operation) -> None:
         """Report a failed attempt and make the rules back off, without ending the operation."""
         self._memory.failed(operation.kind, self._clock.monotonic())
@@ -210,11 +212,10 @@ class OperationRunner:
         """Check that the record, and for the lease holder's operation also the lease, are unchanged. Raises NotMine.
 
         This keeps promise S12 of `docs/promises.md`. An operation that names no executor is claimed here, by writing
-        this member into its record. The next lease holder then leaves it alone until its deadline.
+        this member into its record. The record is renewed too, which voids any earlier decision that it is abandoned.
         """
         operation = act.operation
-        current = self._store.read_operation()
-        if current is None or current.id != operation.id:
+        if not self._store.apply(RenewOperation(operation, _renewal_seconds(operation, observation))):
             raise NotMine("its record is gone")
         lease = self._store.read_lease() if act.epoch else None
         if act.epoch and lease != (observation.store.lease if observation.store else None):
@@ -378,6 +379,7 @@ class OperationRunner:
         if act.part > 1:
             return self._grow_for_join(act, observation)
         subject = act.operation.subject
+        checks.check_unlisted(subject, observation)
         asked_at = self._clock.monotonic()
         report = self._inspect_queues()
         self._memory.queues = report
@@ -445,12 +447,7 @@ class OperationRunner:
         if not self._store.apply(ClaimGrowth(act.operation, act.epoch)):
             raise NotMine("the lease has moved, or another member adds the replicas")
         self._memory.queues = None
-        try:
-            self._commands.grow()
-        except CommandFailed as error:
-            if error.timed_out:
-                self._memory.growth_timed_out_at = self._clock.monotonic()
-            raise
+        self._commands.grow()
         return ""
 
     def _rebalance(self, act: Perform, observation: Observation) -> str:
@@ -538,3 +535,11 @@ class OperationRunner:
             caveat += f"; these continue from a replica that may be OLD, and may deliver old messages again: {queues}"
         self._memory.unlisted_replicas = frozenset()
         return f"{self._me} continues alone as cluster {cluster_id[:8]}{caveat}"
+
+
+def _renewal_seconds(operation: Operation, observation: Observation) -> float:
+    """Return the time until the deadline that a step sets. Beside an earlier release, a later deadline stays."""
+    view = observation.store or StoreView()
+    seconds = operations.renewal_seconds(operation.kind, observation.policy)
+    all_renew = all(announced.renews_operations for announced in view.announcements.values())
+    return seconds if all_renew else max(seconds, view.operation_left_seconds)

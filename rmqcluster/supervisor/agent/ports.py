@@ -186,8 +186,12 @@ class Commands(Protocol):
     @property
     def relocation(self) -> Relocating: ...
 
-    def within(self, seconds: float) -> AbstractContextManager[None]:
-        """Return a context in which no command is started that could still be running `seconds` from now."""
+    def within(self, seconds: float | Callable[[], float]) -> AbstractContextManager[None]:
+        """Return a context in which no command is started that could outlast `seconds`, or what that then returns."""
+        ...
+
+    def await_end(self, has_exited: Callable[[], bool]) -> bool:
+        """Wait until a command that timed out has ended, or the broker `has_exited`. Return False if it hangs."""
         ...
 
     def join(self, target: str) -> None: ...
