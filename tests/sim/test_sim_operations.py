@@ -152,16 +152,17 @@ def test_an_older_copy_of_redis_asks_in_vain(all_restart: bool, told: str) -> No
 
 
 def test_a_flush_does_not_end_what_may_still_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A command that did not answer holds its record until the deadline, also when Redis is emptied (S5)."""
+    """A command that did not answer holds its record for as long as it runs, also when Redis is emptied (S5)."""
 
-    def no_answer(*_: object) -> None:
+    def no_answer(commands: SimCommands, _seen: object) -> None:
+        world.checker.acts.begin(commands._process, "rebalance", "")
         raise CommandFailed("no answer in time", timed_out=True)
 
     world = running_cluster()
     monkeypatch.setattr(SimCommands, "rebalance", no_answer)
     assert world.operator.ask(OperationKind.REBALANCE)
     asked = world.state.operation
-    run(world, DONE_SECONDS)
+    run(world, 400.0)
     world.flush()
     run(world, NOTICE_SECONDS)
 
@@ -170,6 +171,9 @@ def test_a_flush_does_not_end_what_may_still_run(monkeypatch: pytest.MonkeyPatch
     assert found is not None
     assert found.id == asked.id
     assert not world.operator.ask(OperationKind.DRAIN, follower(world))
+
+    world.checker.acts.under_way.clear()
+    run_until(world, lambda: world.state.operation is None, 10.0)
 
 
 def test_second_operator_is_refused() -> None:
@@ -203,7 +207,7 @@ def test_forgotten_while_down_waits_for_a_rejoin() -> None:
     forgotten_while_down_waits_for_a_rejoin()
 
 
-@pytest.mark.parametrize(("why", "seconds"), [("uneven leaders", 15.0), ("", 75.0)], ids=["monitor", "operator"])
+@pytest.mark.parametrize(("why", "seconds"), [("uneven leaders", 35.0), ("", 75.0)], ids=["monitor", "operator"])
 def test_a_request_that_no_member_can_begin_is_withdrawn(why: str, seconds: float) -> None:
     """All members die before one has claimed the request. Its record would keep `recover` out until its deadline."""
     world = running_cluster()

@@ -156,8 +156,8 @@ def _under_way(explanation: Mapping[str, Any]) -> list[str]:
         lines.append(
             f"operation: {title} by {operation['by']} since {utc(operation['since'])}, "
             f"done by {operation['executor'] or 'none yet'}, "
-            f"deadline in {duration(operation['seconds_left'])}; nothing else disruptive starts before it ends"
-            + (f" ({operation['why']})" if operation["why"] else "")
+            f"deadline in {duration(operation['seconds_left'])} unless it is renewed; "
+            "nothing else disruptive starts before it ends" + (f" ({operation['why']})" if operation["why"] else "")
         )
     lines.append(f"paused: {explanation['paused']}: no automatic actions" if explanation["paused"] else "paused: no")
     monitor = explanation["monitor"]

@@ -217,12 +217,12 @@ def test_what_may_not_be_asked(words: str, guard: Callable[[], str | None]) -> N
 
 
 def test_busy_says_who_and_since_when() -> None:
-    """The record in the way is reported: kind, subject, asker, since, age, and how long it may last."""
+    """The record in the way is reported: kind, subject, asker, since, and age."""
     under_way = Operation("id", OperationKind.DRAIN, B, B, "operator ann@host", 3, 1_700_000_000.0, 120.0)
     words = guards.busy(replace(cluster(), operation=under_way, operation_left_seconds=98.0)) or ""
 
     assert words.startswith("busy: drain rabbit@b (by operator ann@host) since 2023-11-14 22:13:20Z (22s ago)")
-    assert "its deadline is in 98 s" in words
+    assert "Try again when it has ended" in words
     assert guards.busy(cluster()) is None
 
 

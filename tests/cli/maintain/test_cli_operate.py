@@ -277,7 +277,7 @@ def test_f7_the_second_operator_is_told_who_is_busy(
 
     assert code == 75
     assert "busy: grow (by operator ann) since 20" in said
-    assert "its deadline is in 90 s" in said or "its deadline is in 89 s" in said
+    assert "Try again when it has ended" in said
     assert bench.raw.get(OPERATION_KEY) == before
 
 

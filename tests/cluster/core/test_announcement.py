@@ -144,7 +144,7 @@ OTHER = replace(JOIN, id="op-2", subject=B, executor=B)
 @pytest.mark.parametrize(
     ("phase", "busy", "left_open", "held"),
     [
-        (BrokerPhase.STARTING, None, "", (JOIN, 130.0)),
+        (BrokerPhase.STARTING, None, "", (replace(JOIN, seconds=860.0), 130.0)),
         (BrokerPhase.READY, "grow", "", (OTHER, 150.0)),
         (BrokerPhase.READY, None, "op-2", (OTHER, 150.0)),
         (BrokerPhase.READY, None, "", None),

@@ -60,16 +60,16 @@ def test_258_puts_foreign_data_aside_only_with_consent_and_once_its_name_is_free
     fires(258, o, act.SetAside)
     fires(260, replace(o, handled=frozenset({"op-1"})))
     fires(260, observe(mine, store=committed(operation=agreed)))
-    fires(257, observe(mine, store=committed(*members, operation=replace(agreed, consent=False))), act.EndOperation)
+    fires(260, observe(mine, store=committed(*members, operation=replace(agreed, consent=False))))
     fires(260, observe(mine, store=committed(*members, operation=operation(OperationKind.REJOIN))))
     fires(268, replace(o, disk=DATA), act.SetAside)
 
 
-def test_257_ends_an_automatic_replacement_that_finds_data() -> None:
+def test_an_automatic_replacement_gives_up_no_data_that_it_finds() -> None:
     members = member(B, {B, C}), member(C, {B, C})
     automatic = replace(operation(OperationKind.REPLACE, ready=True), consent=False)
 
-    fires(257, observe(RENAMED, store=committed(*members, operation=automatic)), act.EndOperation)
+    fires(274, observe(RENAMED, store=committed(*members, operation=automatic)))
     fires(235, observe(DATA, store=committed(*members, operation=replace(automatic, ready=False))))
     fires(340, observe(DATA, store=committed(operation=automatic)), act.Leave, act.StartBroker)
 
@@ -104,7 +104,7 @@ def test_268_puts_its_data_aside_for_a_replacement_only_with_consent() -> None:
 
     fires(268, o, act.SetAside)
     fires(270, replace(o, handled=frozenset({"op-1"})))
-    fires(257, observe(DATA, store=committed(*members, operation=automatic)), act.EndOperation)
+    fires(270, observe(DATA, store=committed(*members, operation=automatic)))
     fires(235, observe(DATA, store=committed(*members, operation=replace(automatic, consent=True, ready=False))))
 
 

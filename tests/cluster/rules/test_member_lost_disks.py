@@ -124,11 +124,10 @@ def test_237_joins_when_it_was_forgotten_before() -> None:
 
 
 @pytest.mark.parametrize("disk", [BLANK, AMNESIC, OLD])
-def test_238_ends_a_join_whose_disk_was_lost(disk: Disk) -> None:
-    """238: it was let in, joined, and lost its disk: the record would keep its own replacement waiting."""
+def test_an_admitted_node_that_has_lost_its_disk_again_does_not_boot(disk: Disk) -> None:
     granted = operation(OperationKind.JOIN, ready=True)
 
-    fires(238, observe(disk, store=committed(operation=granted)), act.EndOperation)
+    assert decide(MEMBER_RULES, observe(disk, store=committed(operation=granted))).rule in (240, 250)
     replaced = observe(disk, store=committed(operation=replace(granted, kind=OperationKind.REPLACE)))
     assert decide(MEMBER_RULES, replaced).rule in (240, 250)
     growing = observe(disk, store=committed(operation=replace(granted, grower=B)))

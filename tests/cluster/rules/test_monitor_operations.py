@@ -6,15 +6,13 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.model import DiskKind, Observation, View
-from rmqcluster.cluster.core.operations import KINDS, Operation, OperationKind
+from rmqcluster.cluster.core.model import View
+from rmqcluster.cluster.core.operations import KINDS, OperationKind
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MONITOR_RULES
 from tests.cluster.rules.rule_checks import fires
-from tests.support.builders.monitor_builder import MY_LEASE, WITHOUT_C, c_silent, c_wiped, holder, under_way
+from tests.support.builders.monitor_builder import MY_LEASE, WITHOUT_C, c_silent, holder, under_way
 from tests.support.builders.rule_builder import (
-    ALL,
-    ID,
     LEASE_OF_B,
     NOW,
     SEES_NOBODY,
@@ -27,17 +25,6 @@ from tests.support.builders.rule_builder import (
     report,
     serving,
 )
-
-
-def test_705_ends_what_it_will_not_go_on_with() -> None:
-    """705: it began it, and was restarted or lost the lease: the record would only keep everything else waiting."""
-    begun = {"operation": operation(OperationKind.GROW, "", executor=A)}
-
-    undone = holder(lease=LEASE_OF_B, **begun)
-    assert fires(705, undone, act.EndOperation).actions[0].outcome == "failed"  # type: ignore[attr-defined]
-    fires(730, replace(undone, handled=frozenset({"op-1"})))
-    fires(730, replace(undone, busy="grow"))
-    fires(747, holder(**begun), act.Perform)
 
 
 @pytest.mark.parametrize(
@@ -57,39 +44,6 @@ def test_710_gives_the_lease_back(changes: dict[str, Any]) -> None:
 def test_710_needs_a_registered_majority() -> None:
     """710: with too few re-registered nobody rules on anything (S12)."""
     fires(710, holder(members=frozenset({A}), heartbeats={A: 10.0}), act.ReleaseLease)
-
-
-def stranded(record: Operation, age_seconds: float = 0.0, **store: Any) -> Observation:
-    """A member without a majority reads this record, and nobody holds the lease."""
-    return holder(SEES_NOBODY, **{"lease": None, "operation": record, "operation_age_seconds": age_seconds, **store})
-
-
-@pytest.mark.parametrize("kind", [OperationKind.REBALANCE, OperationKind.GROW, OperationKind.REPLACE])
-def test_715_refuses_the_request_of_a_former_holder(kind: OperationKind) -> None:
-    """715: only while nobody has claimed it, and nobody holds the lease."""
-    request = operation(kind, C, why="it was due")
-
-    assert fires(715, stranded(request), act.EndOperation).actions[0].outcome == "refused"
-    fires(720, stranded(request, lease=LEASE_OF_B))
-    fires(720, stranded(replace(request, executor=B), 90.0))
-
-
-def test_715_gives_an_operators_request_a_minute() -> None:
-    """715: the lease may only be moving, and nobody would repeat the request."""
-    request = operation(OperationKind.FORGET, C)
-
-    fires(720, stranded(request, 59.0))
-    fires(715, stranded(request, 60.0), act.EndOperation)
-
-
-def test_715_leaves_alone_what_needs_no_lease() -> None:
-    """715: a conversion names no executor either, but its command is at work."""
-    fires(720, stranded(operation(OperationKind.CONVERT, "", why="/fog"), 90.0))
-
-
-def test_715_is_not_for_a_member_that_can_take_the_lease() -> None:
-    """715: such a member carries the request out instead."""
-    fires(740, holder(lease=None, operation=operation(OperationKind.GROW, "", why="it was due")), act.TakeLease)
 
 
 def test_720_is_no_monitor() -> None:
@@ -146,97 +100,6 @@ def test_741_lets_go_on_what_was_begun() -> None:
     assert decide(MONITOR_RULES, under_way(OperationKind.REPLACE, C, record={"ready": True}, **LATE)).rule != 741
     assert decide(MONITOR_RULES, under_way(OperationKind.FORGET, C, handled=frozenset({"op-1"}), **LATE)).rule != 741
     fires(741, under_way(OperationKind.FORGET, C, record={"executor": A}, **LATE), act.EndOperation)
-
-
-def test_742_ends_what_a_lost_member_had_begun() -> None:
-    """742: after a minute without heartbeat and broker; one that only hangs until then continues its command."""
-    begun = operation(OperationKind.GROW, "", executor=C)
-
-    def gone(began: Operation, seconds: float = 60.0, view: View = WITHOUT_C) -> Observation:
-        silent = c_silent(operation=began, members=frozenset({A, B}), view=view)
-        return replace(silent, missed_since={C: NOW - seconds})
-
-    assert fires(742, gone(begun), act.EndOperation).actions[0].outcome == "failed"  # type: ignore[attr-defined]
-    fires(742, gone(operation(OperationKind.REVIVE, C)), act.EndOperation)
-    for other in (
-        gone(operation(OperationKind.STOP, C)),
-        gone(operation(OperationKind.JOIN, C)),
-        gone(begun, seconds=59.0),
-        gone(begun, view=View(ALL, ALL)),
-        gone(replace(begun, executor=B)),
-    ):
-        assert decide(MONITOR_RULES, other).rule != 742
-
-
-def test_743_a_join_under_a_listed_name_ends() -> None:
-    """743: its broker is down, its disk blank, and queues list it, a member or not: it is replaced instead (S4)."""
-    joining = {"operation": operation(OperationKind.JOIN, C)}
-    cut_short = c_wiped(said={"cluster_id": ID})
-    assert cut_short.store is not None
-    o = replace(cut_short, store=replace(cut_short.store, **joining))
-
-    assert fires(743, o, act.EndOperation).actions[0].outcome == "refused"  # type: ignore[attr-defined]
-    let_in = replace(cut_short.store, operation=operation(OperationKind.JOIN, C, ready=True))
-    assert decide(MONITOR_RULES, replace(o, store=let_in)).rule != 743
-    fires(876, cut_short, act.StartOperation)
-    assert decide(MONITOR_RULES, replace(o, queues=report(queue(members={A, B}), running={A, B}))).rule != 743
-
-
-def test_743_refuses_unfinished_data_only_once_its_node_is_forgotten() -> None:
-    """743: while the cluster lists the node, that data may be the replicas that its queues count on."""
-    o = c_wiped(said={"disk": DiskKind.UNCOMMITTED})
-    asking = replace(o, store=replace(o.store, operation=operation(OperationKind.JOIN, C)))
-    without_it = View(frozenset({A, B}), frozenset({A, B}))
-
-    assert decide(MONITOR_RULES, asking).rule != 743
-    fires(743, replace(asking, view=without_it), act.EndOperation)
-    assert all(decide(MONITOR_RULES, replace(o, view=view)).rule != 876 for view in (o.view, without_it))
-
-
-def test_743_a_join_ends_with_the_disk_of_who_was_let_in() -> None:
-    """743: a member for a moment, now blank again: nobody would end its join, and nothing else may begin meanwhile."""
-    wiped = c_wiped()
-    assert wiped.store is not None
-    o = replace(wiped, store=replace(wiped.store, operation=operation(OperationKind.JOIN, C, ready=True)))
-
-    assert fires(743, replace(o, missed_since={C: NOW - 20.0}), act.EndOperation)
-    for missed in ({C: NOW - 19.0}, {}):  # what it announced may be older than its boot
-        assert decide(MONITOR_RULES, replace(o, missed_since=missed)).rule != 743
-    growing = replace(o.store, operation=replace(o.store.operation, grower=B))
-    assert decide(MONITOR_RULES, o.but(store=growing, missed_since={C: NOW - 20.0})).rule != 743
-
-
-@pytest.mark.parametrize("said", [{}, {"disk": DiskKind.DATA, "damage": "a table is damaged"}], ids=["wiped", "held"])
-def test_751_a_replacement_ends_if_the_new_member_loses_its_data_too(said) -> None:
-    def replacing(missed_seconds, ready=True, grower=""):
-        o = c_wiped(said=said)
-        record = operation(OperationKind.REPLACE, C, executor=B, ready=ready, grower=grower)
-        return o.but(
-            store=replace(o.store, operation=record, operation_age_seconds=60.0), missed_since={C: NOW - missed_seconds}
-        )
-
-    assert fires(751, replacing(20.0), act.EndOperation).actions[0].outcome == "failed"
-    for other in (replacing(19.0), replacing(61.0), replacing(20.0, ready=False), replacing(20.0, grower=B)):
-        assert decide(MONITOR_RULES, other).rule != 751
-
-
-def test_744_ends_what_a_member_without_its_disk_had_begun() -> None:
-    """744: it cannot finish it, and its replacement must not wait for the deadline; a join begins with a blank disk."""
-    wiped = c_wiped()
-    assert wiped.store is not None
-
-    def with_record(kind: OperationKind, executor: str) -> Observation:
-        begun = operation(kind, "" if kind is OperationKind.GROW else executor, executor=executor)
-        return replace(wiped, store=replace(wiped.store, operation=begun))
-
-    for kind in (OperationKind.REVIVE, OperationKind.STOP, OperationKind.GROW):
-        fires(744, with_record(kind, C), act.EndOperation)
-    for other in (
-        with_record(OperationKind.JOIN, C),
-        with_record(OperationKind.ACCEPT, C),
-        with_record(OperationKind.GROW, B),
-    ):
-        assert decide(MONITOR_RULES, other).rule != 744
 
 
 def test_745_writes_its_epoch_down_first() -> None:

@@ -283,7 +283,7 @@ def test_status_text_of_a_lost_host() -> None:
 
 
 def test_operation_is_told_with_who_since_when_and_how_long() -> None:
-    """The record is in the JSON as it stands, its remaining time counted down since the reading; and in the text."""
+    """The record is in the JSON as it stands, its remaining time counted down since the reading."""
     found = status(store(operation=REPLACE, operation_left_seconds=100.0), store_age_seconds=10.0)
     line = next(one for one in status_text(found, 0.0).split("\n") if one.startswith("OPERATION"))
 
@@ -296,8 +296,7 @@ def test_operation_is_told_with_who_since_when_and_how_long() -> None:
         "epoch": 14,
     }
     assert line == (
-        "OPERATION replace rabbit@c (by monitor rabbit@a) since 22:13:20Z: "
-        "a member whose disk is gone is replaced; at most 1m30s left"
+        "OPERATION replace rabbit@c (by monitor rabbit@a) since 22:13:20Z: a member whose disk is gone is replaced"
     )
 
 

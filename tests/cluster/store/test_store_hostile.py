@@ -33,6 +33,7 @@ LATER_FIELDS = (
     "adopting",
     "crash_loop",
     "accepted_damage",
+    "renews_operations",
     "pending_version",
     "progress",
     *("cannot_boot", "damage", "only_copies", "stuck_queues"),
@@ -186,10 +187,14 @@ def test_a_field_of_the_wrong_kind_spoils_the_operation(name: str, value: object
 def test_an_operation_of_an_earlier_release_has_no_grower():
     fields = fields_of(OPERATION)
     del fields["grower"]
+    del fields["renewals"]
     assert f.operation(fields).grower == ""
+    assert f.operation(fields).renewals == 0
 
 
-@pytest.mark.parametrize("name", [n for n in asdict(OPERATION) if n not in ("target", "ready", "lost", "grower")])
+@pytest.mark.parametrize(
+    "name", [n for n in asdict(OPERATION) if n not in ("target", "ready", "lost", "grower", "renewals")]
+)
 def test_a_missing_field_spoils_the_operation(name: str):
     """Above all no consent is made up."""
     fields = fields_of(OPERATION)

@@ -25,7 +25,7 @@ from rmqcluster.cluster.core.model import (
     View,
 )
 from rmqcluster.cluster.core.older_releases import with_code
-from rmqcluster.cluster.core.operations import LATE, UNFINISHED, Operation, OperationKind, executor_of
+from rmqcluster.cluster.core.operations import LATE, UNFINISHED, Operation, OperationKind, OperationWatch, executor_of
 from rmqcluster.cluster.core.placement import Steps
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, rebalance_moves
 from rmqcluster.cluster.core.queues.room import Withheld
@@ -36,7 +36,7 @@ from rmqcluster.cluster.rules.tables import MONITOR_RULES
 from rmqcluster.errors import CommandFailed, OperationRefused, StoreUnavailable
 from rmqcluster.supervisor.agent.memory import Memory
 from rmqcluster.supervisor.agent.operation_runner import OperationRunner
-from tests.support.builders.monitor_builder import MY_LEASE, holder
+from tests.support.builders.monitor_builder import MY_LEASE, c_wiped, holder
 from tests.support.builders.rule_builder import NOW, POLICY
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
@@ -66,11 +66,13 @@ class Broker:
     fails: CommandFailed | OperationRefused | None = None
     done: list[str] = field(default_factory=list)
     blind: CommandFailed | None = None
-    seconds: float = 0.0
 
-    def within(self, seconds: float) -> AbstractContextManager[None]:
-        self.seconds = seconds
+    def within(self, seconds: Callable[[], float]) -> AbstractContextManager[None]:
+        self.seconds_left = seconds
         return nullcontext()
+
+    def await_end(self, has_exited: Callable[[], bool]) -> bool:
+        return True
 
     def queues(self) -> QueueReport:
         self.full_inspections += 1
@@ -152,15 +154,14 @@ class Rig:
     def monotonic(self) -> float:
         return self.now
 
-    def read_operation(self) -> Operation | None:
-        if self.unreachable:
-            raise StoreUnavailable("Redis at r:6379: no reply")
-        return self.recorded
-
     def read_lease(self) -> Lease | None:
         return self.lease
 
     def apply(self, action: act.StoreAction) -> bool:
+        if self.unreachable:
+            raise StoreUnavailable("Redis at r:6379: no reply")
+        if isinstance(action, act.RenewOperation):
+            return self.recorded is not None and self.recorded.id == action.operation.id
         self.applied.append(action)
         return self.claimable
 
@@ -249,15 +250,6 @@ def test_without_redis_nothing_begins() -> None:
     assert r.broker.done == []
     assert r.ends == []
     assert "op-1" not in r.memory.handled
-
-
-def test_an_unknown_end_keeps_the_record() -> None:
-    """S5: a command that did not answer in time may still work: nothing else starts before the deadline."""
-    r = rig(OperationKind.GROW, "", fails=UNKNOWN)
-    r.run()
-    assert r.ends == []
-    assert [kind for kind, _ in r.told] == ["unknown"]
-    assert r.memory.left_open == "op-1"
 
 
 def test_a_failed_command_ends_the_record() -> None:
@@ -503,16 +495,6 @@ def test_going_on_alone_takes_three_steps_and_a_new_id() -> None:
     assert r.ends[0][0] == "done"
 
 
-@pytest.mark.parametrize(
-    ("kind", "part", "seconds"), [(OperationKind.FORGET, 1, 60.0), (OperationKind.JOIN, 2, 20.0 - 100.5)]
-)
-def test_an_act_has_the_time_of_its_record(kind: OperationKind, part: int, seconds: float) -> None:
-    """Counted from the claim, where the record counts again from there; otherwise what the reading said is left."""
-    r = rig(kind, C, report=WITHOUT_C)
-    r.run(part, left=20.0)
-    assert r.broker.seconds == seconds
-
-
 @pytest.mark.parametrize("part", [1, 2, 3])
 def test_whoever_answers_right_before_a_step_is_not_given_up(part: int) -> None:
     """S14: the lost are asked once more before each step: an answer refuses, and one that could not be asked waits."""
@@ -564,14 +546,6 @@ def test_a_joiners_replicas_are_added_only_under_a_claim() -> None:
     r.run(2)
     assert r.applied[-1] == act.ClaimGrowth(r.operation, LEASE.epoch)
     assert r.broker.done == ["grow"]
-
-
-@pytest.mark.parametrize("timed_out", [True, False])
-def test_a_growth_that_times_out_is_remembered(timed_out: bool) -> None:
-    r = rig(OperationKind.REPLACE, C, fails=CommandFailed("it ended badly", timed_out=timed_out))
-    r.run(2)
-    assert r.ends == []
-    assert r.memory.growth_timed_out_at == (r.now if timed_out else None)
 
 
 @dataclass
@@ -690,7 +664,7 @@ UNTRACKED = QueueReport((replace(queue(there=ALL - {C}), kind=QueueKind.STREAM, 
 
 
 @pytest.mark.parametrize(
-    ("fails", "outcomes"), [(None, ["done"]), (CommandFailed("no"), ["failed"]), (UNKNOWN, ["unknown"])]
+    ("fails", "outcomes"), [(None, ["done"]), (CommandFailed("no"), ["failed"]), (UNKNOWN, ["failed"])]
 )
 def test_every_try_of_a_repair_counts(fails: CommandFailed | None, outcomes: list[str]) -> None:
     r = rig(OperationKind.REPAIR_STREAMS, "", report=UNTRACKED, fails=fails)
@@ -719,3 +693,59 @@ def test_a_repair_is_checked_again_before_it_begins(report: QueueReport, paused:
     assert event.kind == "refused"
     assert event.code != Code.REPAIR
     assert not r.broker.done
+
+
+@pytest.mark.parametrize(
+    ("kind", "part", "outcomes"), [(OperationKind.GROW, 1, ["failed"]), (OperationKind.REPLACE, 2, [])]
+)
+def test_a_step_lasts_until_its_timed_out_command_has_ended(kind, part, outcomes):
+    r = rig(kind, C, fails=UNKNOWN)
+    meanwhile = []
+
+    def await_end(has_exited):
+        meanwhile.extend([r.ends, has_exited()])
+        r.memory.broker_down_at = r.now
+        meanwhile.append(has_exited())
+        return True
+
+    r.broker.await_end = await_end
+    r.run(part)
+
+    assert meanwhile == [[], False, True]
+    assert [outcome for outcome, _ in r.ends] == outcomes
+
+
+def test_commands_have_the_time_of_the_last_renewal_that_was_read():
+    r = rig(OperationKind.GROW, "")
+    r.run()
+    r.now += 280.0
+    assert r.broker.seconds_left() == 20.0
+
+    r.memory.operation_watch = OperationWatch(replace(r.operation, renewals=9), 0.0, 0.0, expires_at=r.now + 299.0)
+    assert r.broker.seconds_left() == 299.0
+
+    r.memory.operation_watch = replace(r.memory.operation_watch, record=replace(r.operation, id="the next"))
+    assert r.broker.seconds_left() == 0.0
+
+
+@pytest.mark.parametrize(("renews", "seconds"), [(True, 300.0), (False, 900.0)])
+def test_a_step_leaves_an_earlier_release_its_deadline(renews, seconds):
+    r = rig(OperationKind.GROW, "")
+    r.run(left=900.0, announced={B: replace(B_MISSES_C, renews_operations=renews)})
+    assert r.broker.seconds_left() == seconds
+
+
+def test_no_step_is_retried_once_its_operation_has_stalled():
+    r = rig(OperationKind.JOIN, C)
+    r.perform(holder().but(operation_watch=OperationWatch(r.operation, NOW, NOW - 300.0)), part=2)
+
+    assert r.broker.done == []
+    assert [outcome for outcome, _ in r.ends] == ["failed"]
+
+
+def test_a_wiped_member_is_not_admitted_even_if_no_queue_lists_it():
+    r = rig(OperationKind.JOIN, C, report=QueueReport((), ALL, ALL - {C}))
+    r.perform(c_wiped())
+
+    assert r.applied == []
+    assert [outcome for outcome, _ in r.ends] == ["refused"]
