@@ -131,9 +131,9 @@ def _awaits_lease_holder(o: Observation, operation: Operation) -> bool:
 def has_lapsed(o: Observation) -> bool:
     """Tell whether the record has not been renewed in time, although Redis has answered throughout."""
     watch = o.operation_watch
-    if watch is None or o.store is None or o.steady_since is None or KINDS[watch.record.kind].by is By.COMMAND:
+    operation = evidence.operation(o)
+    if watch is None or operation is None or o.steady_since is None or KINDS[operation.kind].by is By.COMMAND:
         return False
-    operation = watch.record
     is_waiting_request = not is_automatic(operation) and (not operation.executor or KINDS[operation.kind].joins)
     seconds = max(REQUEST_SECONDS if is_waiting_request else LAPSE_SECONDS, 2 * o.policy.ttl_seconds)
     return o.waited(max(watch.renewed_at, o.steady_since), seconds)
