@@ -13,6 +13,7 @@ from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import recovered_id
 from rmqcluster.cluster.core.queues import facts as q
 from rmqcluster.cluster.core.queues import growth
+from rmqcluster.cluster.core.queues.copies import CopyHistory
 from rmqcluster.cluster.core.queues.facts import Move, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.parts import DownPart
 from rmqcluster.cluster.core.repairs import Diagnosis
@@ -37,6 +38,7 @@ class SimCommands:
 
     def __init__(self, process: "SimProcess") -> None:
         self._process, self._world = process, process.world
+        self._copies = CopyHistory()
         self._late: Callable[[], object] | None = None  # what a command does after nobody waits for it any more
 
     def join(self, target: str) -> None:
@@ -74,10 +76,13 @@ class SimCommands:
         self._process.step("commands.queues")
         self._process.block(self._world.random.uniform(0.05, 0.5))
         cluster = self._cluster()
-        report = self._world.queues.report(self._process.broker)
+        report = self._report()
         self._world.checker.acts.look(self._process, cluster)
         self._process.block(self._world.random.uniform(0.05, 0.5))
         return report
+
+    def _report(self) -> QueueReport:
+        return self._copies.judge(self._world.queues.report(self._process.broker), self._process.clock.monotonic())
 
     def forget(self, node: str) -> None:
         self._process.step("commands.forget")
@@ -282,7 +287,7 @@ class SimCommands:
     def _grow_at_once(self, count_only: bool = False) -> int:
         """One round; returns what was due."""
         cluster, queues = self._cluster(), self._world.queues
-        report, default = queues.report(self._process.broker), self._world.policy.replicas
+        report, default = self._report(), self._world.policy.replicas
         usable = report.running - report.drained
         due = growth.missing_count(report, usable, default)
         if count_only:

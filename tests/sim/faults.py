@@ -101,6 +101,7 @@ class Options:
     faults: tuple[Fault, ...] = ()
     stream: bool = False
     measures_links: bool = False  # costly, so only where the schedule is about that
+    copy_seconds: float = 0.0  # how long a member takes to receive the large queues; 0 if there are none
 
     def describe(self) -> str:
         start = ", ".join(f"{s:.1f}" for s in self.start_at)
@@ -108,7 +109,7 @@ class Options:
         head = (
             f"size {self.size}, starts at {start}, Redis from {self.redis_from:.1f} s, heartbeat "
             f"{self.heartbeat_seconds:g} s, boots up to {self.boot_seconds:.1f} s, RabbitMQ {self.version}, "
-            f"join by {how}"
+            f"join by {how}, copies of {self.copy_seconds:g} s"
         )
         return "\n  ".join([head, *map(str, self.faults)])
 

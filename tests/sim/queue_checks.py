@@ -43,6 +43,8 @@ class QueueChecker:
             return "" if gone else "its only replica is nowhere"
         if not queue.is_replicated:
             return ""
+        if copying := sorted(running & queue.lacking_bytes.keys()):
+            return f"it is still being copied to {copying}"
         strays = queue.voters - cluster.members.keys()
         if strays:
             return f"replicas are listed on {sorted(strays)}, no members any more"

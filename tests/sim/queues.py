@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from rmqcluster.cluster.core.queues.facts import MemberDisk, QueueFacts, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
+from tests.sim.copies import LARGE_BYTES, LARGE_QUEUES
 
 if TYPE_CHECKING:
     from tests.sim.brokers import Cluster, SimBroker
@@ -34,6 +35,7 @@ class SimQueue:
     confirmed_before: Log = EMPTY  # one round earlier: who has that is caught up
     destroyed: bool = False  # the environment took the disk of its only replica
     size_bytes: int = 0  # of each replica
+    lacking_bytes: dict[str, int] = field(default_factory=dict)  # by voter whose copy is not complete
 
     @property
     def is_replicated(self) -> bool:
@@ -74,6 +76,8 @@ class Queues:
             rest = sorted(set(up) - {first})
             voters = {first, *r.sample(rest, min(count - 1, len(rest)))}
             cluster.queues[name] = SimQueue(name, kind, target, voters, first)
+            if options.copy_seconds and name in LARGE_QUEUES:
+                cluster.queues[name].size_bytes = LARGE_BYTES
 
     def log_of(self, cluster: "Cluster", queue: SimQueue, node: str) -> Log:
         db = cluster.members.get(node)
@@ -121,8 +125,10 @@ class Queues:
         return self.disk_bytes.get(node, DISK_BYTES) - used
 
     def _disk(self, cluster: "Cluster", node: str) -> MemberDisk:
-        held = {("/", queue.name): queue.size_bytes for queue in cluster.queues.values() if node in queue.voters}
-        return MemberDisk(self.spare_bytes(cluster, node), node, held)
+        replicas = [queue for queue in cluster.queues.values() if node in queue.voters]
+        held = {("/", queue.name): queue.size_bytes - queue.lacking_bytes.get(node, 0) for queue in replicas}
+        log_ranges = {name: (0, size_bytes) for name, size_bytes in held.items()}  # as if each entry had one byte
+        return MemberDisk(self.spare_bytes(cluster, node), node, held, log_ranges=log_ranges)
 
     def _facts(self, cluster: "Cluster", queue: SimQueue, asked_by: str) -> QueueFacts:
         if not queue.is_replicated:
@@ -168,6 +174,7 @@ class Queues:
         if queue.leader is None or not self._sync(cluster, queue):
             return False
         queue.voters.add(node)
+        self._world.copies_of_replicas.begin(queue, node)
         return True
 
     def remove(self, cluster: "Cluster", queue: SimQueue, node: str) -> bool:
@@ -178,6 +185,7 @@ class Queues:
         if queue.leader is None or queue.leader == node or not self._sync(cluster, queue):
             return False
         queue.voters.discard(node)
+        queue.lacking_bytes.pop(node, None)
         return True
 
     def lead(self, cluster: "Cluster", queue: SimQueue, node: str) -> bool:
@@ -193,7 +201,7 @@ class Queues:
     def _sync(self, cluster: "Cluster", queue: SimQueue) -> bool:
         """The leader's log on all that run; False when they are no majority."""
         assert queue.leader is not None
-        online = self.online(cluster, queue, queue.leader)
+        online = [node for node in self.online(cluster, queue, queue.leader) if node not in queue.lacking_bytes]
         if queue.leader not in online or len(online) < queue.majority:
             return False
         log = self.log_of(cluster, queue, queue.leader)
@@ -251,7 +259,7 @@ class Queues:
         log, have = (queue.term, before[1] + 1), 0
         for node in self.online(cluster, queue, leader):
             quick = node == leader or r.random() < REPLICATES
-            if node == leader or self._world.replicates(node):
+            if node == leader or (self._world.replicates(node) and node not in queue.lacking_bytes):
                 self._write(cluster, queue, node, log if quick else before)
                 have += quick
         if have >= queue.majority:

@@ -3,6 +3,7 @@
 import hashlib
 from dataclasses import dataclass
 
+from tests.sim.copies import COPYING_SEEDS, draw_copying
 from tests.sim.faults import Options, draw
 from tests.sim.kernel import Violation
 from tests.sim.link_faults import LIMPING_SEEDS, draw_limping
@@ -54,7 +55,7 @@ def converge(world: World) -> float:
     began = world.kernel.now
     limit = began + CONVERGE_SECONDS + world.checker.links.back_off_seconds()
     while missing := world.checker.missing():
-        if world.kernel.now > limit:
+        if world.kernel.now > max(limit, world.copies_of_replicas.advanced_at + CONVERGE_SECONDS):
             raise Violation("L2", f"not whole {world.kernel.now - began:.0f} s after the last fault: {missing}")
         world.kernel.run_until(world.kernel.now + POLL_SECONDS)
     return world.kernel.now - began
@@ -74,4 +75,6 @@ def lose_majority(world: World) -> None:
 
 
 def run_seed(seed: int, plant: Plant = NOTHING, tracing: bool = False) -> Result:
+    if seed in COPYING_SEEDS:
+        return run_world(seed, draw_copying(seed), plant, tracing)
     return run_world(seed, draw_limping(seed) if seed in LIMPING_SEEDS else draw(seed), plant, tracing)

@@ -85,5 +85,7 @@ class StatusChecker:
             wanted = min(queue.target(self._world.policy.replicas), len(serving))
             if queue.is_replicated and len(queue.voters & serving) < wanted:
                 yield f"{queue.name} has replicas on {sorted(queue.voters & serving)} only", QUEUES_SECONDS
+            elif len(queue.voters & serving - queue.lacking_bytes.keys()) < wanted and queue.lacking_bytes:
+                yield f"{queue.name} is still being copied", QUEUES_SECONDS
             elif queue.is_replicated and queue.leader is None:
                 yield f"{queue.name} has no leader", QUEUES_SECONDS

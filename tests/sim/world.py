@@ -17,6 +17,7 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import ExitCode
 from tests.sim.brokers import Cluster, Db, SimBroker, SimDisk
 from tests.sim.checkers import Checker
+from tests.sim.copies import Copies
 from tests.sim.faults import STALL_KINDS, Fault, Options
 from tests.sim.kernel import Kernel
 from tests.sim.links import EFFECTS, Links
@@ -75,6 +76,7 @@ class World:
         self._runs = 0
         self.checker = Checker(self)
         self.queues = Queues(self)
+        self.copies_of_replicas = Copies(self)
         self.tables = Tables(self)
         self.stalls = Stalls(self)
         self.links = Links(self, seed)
@@ -136,6 +138,7 @@ class World:
         self.tables.tick()
         for cluster in self.clusters:
             if cluster.stamp:
+                self.copies_of_replicas.advance(cluster, CLIENT_SECONDS)
                 self.queues.tick(cluster)
                 served = any(q.confirmed[1] for q in cluster.queues.values())
                 if served and not cluster.served:
@@ -332,7 +335,7 @@ class World:
             self._at_command = fault
         elif fault.kind.startswith("op_"):
             self._operate(fault, node)
-        elif fault.kind in ("partition", "one_way_cut", "api_trouble", *EFFECTS):
+        elif fault.kind in ("partition", "one_way_cut", "api_trouble", "copies_hang", *EFFECTS):
             self._strike_network(fault, node)
         elif fault.kind == "rolling_restart":
             for place in range(len(self.names)):
@@ -346,6 +349,9 @@ class World:
     def _strike_network(self, fault: Fault, node: str) -> None:
         if fault.kind in EFFECTS:
             self.links.strike(fault)
+            return
+        if fault.kind == "copies_hang":
+            self.copies_of_replicas.hang_until = self.kernel.now + fault.seconds
             return
         if fault.kind == "api_trouble":
             self.api_trouble = 0.5

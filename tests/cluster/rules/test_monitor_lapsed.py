@@ -82,7 +82,9 @@ def test_704_gives_an_operators_request_a_minute():
 @pytest.mark.parametrize("record", [GROW, JOIN, operation(OperationKind.JOIN, B, ready=True, grower=C)])
 def test_704_waits_until_the_brokers_have_missed_a_silent_owner_for_a_minute(record):
     def missed(seconds, view=WITHOUT_C):
-        return watching(c_silent(view=view), record, 200.0).but(missed_since={C: NOW - seconds})
+        return watching(c_silent(view=view, members=frozenset({A, B})), record, 200.0).but(
+            missed_since={C: NOW - seconds}
+        )
 
     fires(704, missed(60.0), act.EndOperation)
     assert stays(missed(59.0))
