@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from rmqcluster.cluster.core.progress import LARGE_COPY_BYTES
 from rmqcluster.cluster.core.queues.facts import GAP_SECONDS, CopyProgress, QueueFacts, QueueReport, ReplicaName
 from rmqcluster.cluster.core.queues.pacing import SMALL_BYTES, TURN_BYTES
 from rmqcluster.cluster.core.queues.room import replica_size
@@ -126,7 +127,14 @@ class CopyHistory:
             if copy.has_advanced and not is_hung:
                 receiving.add(replica)
                 self._copied_at = max(self._copied_at, copy.changed_at)
-        return replace(report, copies=copies, receiving=frozenset(receiving), copied_at=self._copied_at)
+        queues = tuple(map(self._with_incomplete, report.queues)) if self._copies else report.queues
+        return replace(report, queues=queues, copies=copies, receiving=frozenset(receiving), copied_at=self._copied_at)
+
+    def _with_incomplete(self, queue: QueueFacts) -> QueueFacts:
+        """Return the queue with its `incomplete` replicas. A small copy may be only the lag of a busy queue."""
+        copies = {node: self._copies.get((queue.vhost, queue.name, node)) for node in queue.members}
+        incomplete = frozenset(node for node, copy in copies.items() if copy and copy.total_bytes >= LARGE_COPY_BYTES)
+        return replace(queue, incomplete=incomplete) if incomplete else queue
 
 
 def with_planned(report: QueueReport, planned: Iterable[tuple[QueueFacts, str]]) -> QueueReport:

@@ -102,6 +102,7 @@ class QueueFacts:
     # them.
     ids: frozenset[int] = frozenset()
     is_young: bool = False  # it was declared a moment ago, and may be deleted just as soon
+    incomplete: frozenset[str] = frozenset()  # members whose replica has yet to finish a large copy
 
     @property
     def label(self) -> str:
@@ -338,6 +339,7 @@ def dies_with(report: QueueReport, node: str) -> tuple[str, ...]:
 def short(report: QueueReport, default: int = 3) -> tuple[QueueFacts, ...]:
     """Return the queues that have fewer running replicas than they should have on the present members.
 
+    An incomplete replica gives no redundancy yet.
     A stream is not short of extra replicas that it never got, because those serve its readers, not its redundancy.
     """
     member_count = len(report.members)
@@ -345,7 +347,8 @@ def short(report: QueueReport, default: int = 3) -> tuple[QueueFacts, ...]:
     return tuple(
         queue
         for queue in replicated
-        if len(queue.online) < max(min(target(queue, default), member_count), len(queue.members))
+        if len(queue.online) < len(queue.members)
+        or len(queue.online - queue.incomplete) < min(target(queue, default), member_count)
     )
 
 

@@ -163,7 +163,8 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
     """Yield notes about missing replicas and leaders, classic queues that are down, and stray or single replicas."""
     leaderless = queue_facts.leaderless(report)
     by_replica_counts = Counter(
-        (len(queue.online), queue_facts.wanted(queue, report, default)) for queue in queue_facts.short(report, default)
+        (len(queue.online - queue.incomplete), queue_facts.wanted(queue, report, default))
+        for queue in queue_facts.short(report, default)
     )
     shortages = [
         f"{_many(queue_count, 'queue')} at {online}/{wanted} replicas"
