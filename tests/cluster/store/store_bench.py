@@ -223,10 +223,11 @@ class Member:
         keep_claim: bool = False,
         operation: Operation | None = None,
         operation_left_seconds: float = 60.0,
+        renews: str = "",
         **more: Any,
     ) -> None:
         self.sequence += 1
         said = announcement(self.node, self.instance, disk, beat_sequence=self.sequence, **more)
         self.store.write_heartbeat(
-            Heartbeat(said, registered, keep_lease, keep_claim, operation, operation_left_seconds)
+            Heartbeat(said, registered, keep_lease, keep_claim, operation, operation_left_seconds, renews=renews)
         )

@@ -424,3 +424,18 @@ def test_a_renewal_moves_the_deadline_of_that_record_only(bench: Bench, a: Membe
     assert view.operation_left_seconds == about(600, bench)
     assert view.operation is not None
     assert (view.operation.id, view.operation.since) == (running.id, running.since)
+
+
+@pytest.mark.parametrize(("seconds", "renewed_seconds"), [(120.0, 300), (900.0, 900)])
+def test_a_heartbeat_renews_the_record_that_it_names(bench, a, b, epoch, seconds, renewed_seconds):
+    unrenewed = started(a, replace(FORGET, seconds=seconds))
+    a.write_heartbeat(renews="another")
+    assert started_already(b) == unrenewed
+
+    a.write_heartbeat(renews=unrenewed.id)
+    assert b.store.snapshot().operation_left_seconds == about(renewed_seconds, bench)
+    assert not b.store.apply(EndOperation(unrenewed, "failed", "it has lapsed", if_unchanged=True))
+    assert b.store.apply(EndOperation(started_already(b), "failed", "it has lapsed", if_unchanged=True))
+
+    a.write_heartbeat(renews=unrenewed.id)
+    assert b.store.read_operation() is None
