@@ -8,7 +8,7 @@ from rmqcluster.broker.erlang import json_answer
 from rmqcluster.broker.node import orphaned_calls
 from rmqcluster.errors import CommandFailed
 from tests.support.broker_rig import rigs
-from tests.support.common import wait_until
+from tests.support.common import PATIENCE_SECONDS, wait_until
 
 NONE = {"a": [], "b": []}
 
@@ -63,7 +63,7 @@ def test_a_real_broker_knows_the_calls_of_tools_that_were_killed():
             assert orphaned_calls.running(ctl.read_json) == {}
             with pytest.raises(CommandFailed, match="did not end"):
                 call()
-            wait_until(lambda: orphaned_calls.running(ctl.read_json))
+            wait_until(lambda: orphaned_calls.running(ctl.read_json), PATIENCE_SECONDS, "the call is orphaned")
             assert len(orphaned_calls.running(ctl.eval_json)) == 1, "also for a tool that gets the dead one's name"
 
             ctl.eval_json(json_answer("slow_command ! finish"))
