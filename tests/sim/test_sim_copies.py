@@ -72,3 +72,12 @@ def test_an_operation_of_a_lost_majority_keeps_recover_waiting_for_five_minutes_
     run(world, 280.0)
     assert world.state.operation is not None, "the minority cannot know that the command has ended"
     run_until(world, lambda: world.state.operation is None, 21.0)
+
+
+def test_a_repair_does_not_wait_for_a_long_copy():
+    world, _ = healing(3600.0)
+    run(world, 30.0)
+    holder(world).disk.db.broken |= {"q3"}
+
+    run_until(world, lambda: world.clusters[0].repair_tries, 60.0)
+    assert being_copied(world) == ["q0"]

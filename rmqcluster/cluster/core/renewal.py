@@ -21,7 +21,8 @@ from rmqcluster.cluster.core.operations import (
 )
 
 LAPSE_SECONDS = 10.0  # how long a record lasts without a renewal, if its owners are known not to work on it
-REQUEST_SECONDS = 60.0  # the same for an operator's request that waits for a member, since nobody would repeat it
+# The same for an operator's request, which nobody would repeat, and for a join that only lacks a lease holder.
+REQUEST_SECONDS = 60.0
 HANG_SECONDS = 60.0  # how long the brokers must have missed a silent owner; one that only hangs looks the same
 
 
@@ -135,7 +136,9 @@ def has_lapsed(o: Observation) -> bool:
     if watch is None or operation is None or o.steady_since is None or KINDS[operation.kind].by is By.COMMAND:
         return False
     is_waiting_request = not is_automatic(operation) and (not operation.executor or KINDS[operation.kind].joins)
-    seconds = max(REQUEST_SECONDS if is_waiting_request else LAPSE_SECONDS, 2 * o.policy.ttl_seconds)
+    subject = o.store.announcements.get(operation.subject) if o.store is not None else None
+    has_joined = operation.ready and subject is not None and subject.broker is BrokerPhase.READY
+    seconds = max(REQUEST_SECONDS if is_waiting_request or has_joined else LAPSE_SECONDS, 2 * o.policy.ttl_seconds)
     return o.waited(max(watch.renewed_at, o.steady_since), seconds)
 
 

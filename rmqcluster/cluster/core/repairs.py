@@ -209,14 +209,15 @@ def due(o: Observation) -> Diagnosis | None:
 
 
 def is_awaited_by_join(o: Observation) -> bool:
-    """Tell whether a repair is due, and the join under way waits only for queues that need a repair.
+    """Tell whether a repair is due, and the join under way waits only for long copies or queues that need a repair.
 
     The join then has to end first, because only one operation runs at a time.
     """
     if o.queues is None or due(o) is None:
         return False
     broken = {(vhost, name) for vhost, name, _ in part_faults.replicas_to_repair(o.queues)}
-    sound = tuple(queue for queue in o.queues.queues if not queue.untracked and (queue.vhost, queue.name) not in broken)
+    complete = (queue for queue in o.queues.queues if not queue.incomplete)
+    sound = tuple(queue for queue in complete if not queue.untracked and (queue.vhost, queue.name) not in broken)
     return upkeep.arrived_subject(replace(o, queues=replace(o.queues, queues=sound))) is not None
 
 

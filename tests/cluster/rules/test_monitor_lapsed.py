@@ -62,12 +62,19 @@ def renews(o, running=None, is_held=False):
 
 
 @pytest.mark.parametrize("o", [holder(), holder(lease=LEASE_OF_B), holder(SEES_NOBODY, lease=None), c_wiped()])
-@pytest.mark.parametrize("record", [GROW, JOIN, replace(JOIN, grower=B), operation(OperationKind.REVIVE, C)])
+@pytest.mark.parametrize("record", [GROW, replace(JOIN, ready=False), operation(OperationKind.REVIVE, C)])
 def test_704_any_member_ends_what_its_living_owner_does_not_renew(o, record):
     [end] = fires(704, watching(o, record), act.EndOperation).actions
 
     assert (end.outcome, end.if_unchanged) == ("failed", True)
     assert stays(watching(o, record, LAPSE - 1))
+
+
+@pytest.mark.parametrize("record", [JOIN, replace(JOIN, grower=B)])
+def test_704_gives_a_join_a_minute_unless_its_broker_is_down(record):
+    fires(704, watching(c_wiped(), record), act.EndOperation)
+    assert stays(watching(holder(lease=None), record, 59.0))
+    fires(704, watching(holder(lease=None), record, 60.0), act.EndOperation)
 
 
 def test_704_gives_an_operators_request_a_minute():
