@@ -1,5 +1,6 @@
 """Wipes one member of a deep cluster, and records what happens until it has all its replicas again."""
 
+import subprocess
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -64,8 +65,8 @@ def heal(cluster: LimitedCluster, backlogs: Sequence[Backlog], say: Say) -> Heal
                 raise TooSlow("the healing of the deep cluster")
             if is_ours:
                 is_healthy = _read_status(cluster, healing)
-            elif not cluster.has_broker(WIPED):
-                cluster.start(WIPED)  # The kernel has killed it, and its platform would start it again.
+            else:
+                _start_if_killed(cluster)
             if healing.seconds - said_at >= SAY_SECONDS:
                 said_at = healing.seconds
                 say(f"{said_at:.0f} s: at most {healing.member_bytes >> 20} MiB, pause {healing.pause_seconds:.1f} s")
@@ -84,7 +85,23 @@ def _replace_by_hand(cluster: LimitedCluster, backlogs: Sequence[Backlog]) -> No
     cluster.await_members()
     for stream in (backlog for backlog in backlogs if backlog.kind == "stream"):
         cluster.ctl(1, "add_replica", "--vhost", "app1", stream.name, name, tool="rabbitmq-streams")
-    cluster.ctl(1, "grow", name, "all", tool="rabbitmq-queues")
+    until(lambda: _grow_by_hand(cluster), "replicas for all quorum queues")
+
+
+def _grow_by_hand(cluster: LimitedCluster) -> bool:
+    """Run `rabbitmq-queues grow`, and tell whether it succeeded for every queue."""
+    _start_if_killed(cluster)
+    try:
+        results = cluster.ctl(1, "grow", cluster.name(WIPED), "all", tool="rabbitmq-queues")
+    except (AssertionError, subprocess.TimeoutExpired):
+        return False
+    return "error" not in results and cluster.has_broker(WIPED)
+
+
+def _start_if_killed(cluster: LimitedCluster) -> None:
+    """Start the healing broker again if the kernel has killed it, as its platform would."""
+    if not cluster.has_broker(WIPED):
+        cluster.start(WIPED)
 
 
 def _read_status(cluster: LimitedCluster, healing: Healing) -> bool:
