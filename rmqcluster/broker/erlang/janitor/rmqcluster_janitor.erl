@@ -148,7 +148,7 @@ loop(Jobs) ->
             attempt(fun rmqcluster_janitor_clients:report/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
             PeerJobs = [{Job, Node} || Job <- [peer, link, backlog, leaders], Node <- Peers],
-            OwnJobs = [raft, orphans, namesakes, sockets, window, intake, {leaders, node()}],
+            OwnJobs = [raft, orphans, namesakes, sockets, {leaders, node()} | pacing_jobs()],
             Missing = (OwnJobs ++ PeerJobs) -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
@@ -159,6 +159,9 @@ loop(Jobs) ->
         _ ->
             loop(Jobs)
     end.
+
+%% An operator who has set Ra's window gets Ra's own flow control.
+pacing_jobs() -> [Job || application:get_env(ra, default_max_pipeline_count) =:= undefined, Job <- [window, intake]].
 
 run(raft) -> rmqcluster_janitor_raft:watch();
 run(orphans) -> rmqcluster_janitor_orphans:watch();

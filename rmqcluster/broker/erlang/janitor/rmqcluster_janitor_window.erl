@@ -19,9 +19,8 @@ entries_min() -> 4.
 server_field() -> 3.
 window_field() -> 13.
 
-%% Resizes the windows of this broker's replicas as their queues change. Returns if the operator has set Ra's window.
-watch() ->
-    application:get_env(ra, default_max_pipeline_count) =:= undefined andalso watch(#{}).
+%% Resizes the windows of this broker's replicas as their queues change.
+watch() -> watch(#{}).
 
 %% Idle replicas are not woken, and one that hangs gets no pile of requests.
 watch(Before) ->
