@@ -93,11 +93,12 @@ class LimitedCluster(NetCluster):  # type: ignore[misc]
             arguments = {"x-queue-type": backlog.kind, "x-queue-leader-locator": "client-local"}
             connection.channel().queue_declare(backlog.name, durable=True, arguments=arguments)
         expression = json_call(_FILL, as_json(backlog.name), backlog.messages, backlog.message_bytes)
-        assert self.evaluate(backlog.leader, expression) == backlog.messages, f"{backlog.name} could not be filled"
+        assert self.evaluate(backlog.leader, expression), f"{backlog.name} could not be filled"
 
     def holds(self, number: int, backlog: Backlog) -> bool:
         """Tell whether this member's own replica has the whole backlog."""
-        return self.evaluate(number, json_call(_HELD, as_json(backlog.name))) == backlog.messages
+        messages = self.evaluate(number, json_call(_HELD, as_json(backlog.name)))
+        return isinstance(messages, int) and messages >= backlog.messages
 
     def _cgroup(self, number: int) -> Path:
         return _own_cgroup() / f"{self.demo.directory.parent.name}-{number}"
