@@ -202,7 +202,9 @@ def test_refused_applications_are_named_with_the_reason_and_the_remedy(make_clus
 def test_descriptors_processes_and_memory_run_short(make_cluster, webhook):
     cluster = make_cluster()
     limits = {"ERL_MAX_PORTS": "1024", "RABBITMQ_MAX_OPEN_FILES": "1024", "RABBITMQ_MAX_NUMBER_OF_PROCESSES": "8192"}
-    form(cluster, webhook, "vm_memory_high_watermark.absolute = 600MB\n", 1, **limits)
+    # The write-ahead log is what fills the memory below. Ours would be flushed long before the alarm.
+    memory_settings = f"vm_memory_high_watermark.absolute = 600MB\nraft.wal_max_size_bytes = {512 * MIB}\n"
+    form(cluster, webhook, memory_settings, 1, **limits)
     descriptors, processes, memory = (
         ("resources", "file descriptors"),
         ("resources", "Erlang processes"),
