@@ -12,7 +12,7 @@ TIME_RATIO_MAX = 1.2
 GROWTH_MAX = 12.0  # of the time, for ten times the size
 SUPERVISOR_MIB_MAX = 150
 ESTIMATE_FACTOR_MAX = 2.0
-SLOW_RATE = "36mbit"
+SLOW_RATE = "34mbit"
 JUDGED_SHARE = 0.9  # Estimates are judged up to this share of the time. After that, seconds make a large factor.
 
 
