@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from rmqcluster.cluster.core.queues.facts import CopyProgress, QueueReport
+from rmqcluster.cluster.core.queues.pacing import LARGE_COPY_BYTES
 
 COPY = "copy"
 BOOT = "boot"
@@ -17,7 +18,6 @@ STALLED_SECONDS = 90  # several inspections, since a copy advances in bursts
 WINDOW_SECONDS = 600.0  # an estimate uses the average rate over this long
 STEP_SECONDS = 10  # times that keep changing are rounded to this, because each change of an announcement is a write
 ESTIMATE_SECONDS_MAX = 30 * 86400
-LARGE_COPY_BYTES = 16 * 1024**2
 _ADVANCES_NEEDED = 2  # a single advance may be a burst
 _SETBACK_FACTOR = 1.2  # if the remaining work jumps by this factor, earlier samples are about other work
 

@@ -9,6 +9,7 @@ from collections import Counter
 from rmqcluster.cluster.core.queues.facts import QueueReport
 
 SMALL_BYTES = 2**20  # A queue below this size never waits, and its copy is over too soon to be followed.
+LARGE_COPY_BYTES = 16 * 2**20  # A copy of this size is more than the lag of a busy queue.
 # The next copy begins once a member has less than this left to receive, so that it is not idle between two.
 TURN_BYTES = 128 * 2**20
 
