@@ -2,17 +2,24 @@
 
 import json
 from collections import Counter
+from collections.abc import Callable
 from typing import Any
 
 DEPTH_MAX = 100
 
 
-def parse_json(text: str | bytes, *, unique_keys: bool = False, values_max: int | None = None) -> Any:
+def parse_json(
+    text: str | bytes,
+    *,
+    unique_keys: bool = False,
+    values_max: int | None = None,
+    object_hook: Callable[[dict[str, Any]], object] | None = None,
+) -> Any:
     """Parse JSON as `json.loads` does, but also raise ValueError if it is nested deeper than `DEPTH_MAX`.
 
     With `unique_keys`, a key that appears twice in one object is a ValueError too; otherwise the last one wins. With
     `values_max`, so is a document with more values than that. They are counted before parsing, and bytes must then be
-    UTF-8.
+    UTF-8. `object_hook` is that of `json.loads`, and does not go with `unique_keys`.
     """
     if values_max is not None:
         text = text if isinstance(text, str) else text.decode()
@@ -20,7 +27,9 @@ def parse_json(text: str | bytes, *, unique_keys: bool = False, values_max: int 
             raise ValueError(f"too many values; the limit is {values_max}")
     too_deep = ValueError(f"nested too deeply; the limit is {DEPTH_MAX} levels")
     try:
-        value = json.loads(text, object_pairs_hook=_without_duplicates if unique_keys else None)
+        value = json.loads(
+            text, object_hook=object_hook, object_pairs_hook=_without_duplicates if unique_keys else None
+        )
     except RecursionError:
         raise too_deep from None
     # A value that the parser can handle may still be too deep for the code that compares, copies or prints it.

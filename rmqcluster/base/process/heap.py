@@ -3,6 +3,8 @@
 import ctypes
 
 _M_ARENA_MAX = -8  # the option of mallopt(3) that limits the number of arenas
+_M_MMAP_THRESHOLD = -3
+_LARGE_BYTES = 1024 * 1024
 
 
 def share_heap() -> None:
@@ -12,3 +14,5 @@ def share_heap() -> None:
     """
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(_M_ARENA_MAX, 1)
+        # By default this threshold rises, and the heap then keeps the memory of a large cluster's answers.
+        mallopt(_M_MMAP_THRESHOLD, _LARGE_BYTES)

@@ -12,6 +12,7 @@ from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.broker.conf.endpoints import management_endpoint
+from rmqcluster.broker.definitions.batches import batches
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed
 from rmqcluster.broker.http import DENIED, ApiClosed, ManagementClient, StatusError, api_path, as_rows
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
@@ -20,10 +21,6 @@ NODES_SECONDS = 20.0
 REPLY_SECONDS = 120.0
 ROW_REFUSED = 400  # HTTP status of a refused import; any other error status means that the broker has failed
 _EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,durable,auto_delete,internal,arguments"
-# Definitions are imported in batches, because RabbitMQ limits the size of a request and closes a connection that
-# is idle for 60 s.
-_ROWS_AT_ONCE = {"vhosts": 5, "queues": 25}
-_OTHER_ROWS_AT_ONCE = 200
 
 
 def as_administrator(settings: Settings, address: str, purpose: str) -> ManagementClient:
@@ -132,12 +129,14 @@ class AdminApi:
             raise BrokerUnavailable(message) from error
 
     def declare(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]]) -> None:
-        """Import the definitions in batches, in the order of their sections. It is safe to repeat."""
+        """Import the definitions in batches, in the order of their sections. It is safe to repeat.
+
+        RabbitMQ limits the size of a request, and closes a connection that is idle for 60 s.
+        """
         for section, rows in definitions.items():
-            batch_size = _ROWS_AT_ONCE.get(section, _OTHER_ROWS_AT_ONCE)
             subject = f"the {section.replace('_', ' ')}"
-            for start in range(0, len(rows), batch_size):
-                self._import({section: rows[start : start + batch_size]}, subject)
+            for batch in batches({section: rows}):
+                self._import(batch, subject)
 
     def add_replica(self, vhost: str, queue: str, node: str) -> None:
         """Add a replica of a quorum queue on `node`. This needs RabbitMQ 3.13 or later."""

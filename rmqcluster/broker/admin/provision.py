@@ -15,11 +15,10 @@ held, the operator has gone back to it, and it comes into force again.
 
 import base64
 import json
-import math
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -30,26 +29,34 @@ from rmqcluster.base.config.settings import Account, Secret, Settings
 from rmqcluster.base.config.signatures import signer
 from rmqcluster.base.retry import Retry
 from rmqcluster.broker.account import password_hash
+from rmqcluster.broker.admin import record_store
+from rmqcluster.broker.admin.comparison_schedule import ComparisonSchedule
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
 from rmqcluster.broker.definitions import applied, leftovers, live, rows, wanted_rows
 from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
+from rmqcluster.broker.definitions.batches import IMPORT_ORDER, WORK_MAX, batches
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, compare, is_lasting
 from rmqcluster.broker.definitions.default_rows import default_rows
 from rmqcluster.broker.definitions.desired import PARAMETER, wanted_stamp, with_hash
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.policy_copies import is_copy
-from rmqcluster.broker.definitions.reading import Definitions
+from rmqcluster.broker.definitions.reading import Definitions, compacted
 from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME, History, Wanted
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused
 
-SETTLE_SECONDS = 30.0  # the wait for imported queues: on 3.10 an import continues after its command has ended
+SETTLE_SECONDS = 30.0  # the wait for the next imported queue: on 3.10 an import continues after its command has ended
 COMPARE_SECONDS = 25.0  # between comparisons: while members change, queues are inspected far more often
 _POLL_SECONDS = 0.25
+IMPORT_WORK_MAX = 2 * WORK_MAX  # more than through the management API, because each batch starts an Erlang VM
+REMOVED_ROWS_MAX = 200  # in one command
+REMOVED_THINGS_MAX = 50  # fewer, because deleting a queue takes longer
+_NAMES_MAX = 20  # in a summary, which is stored in Redis
 # Matches the credentials in a URI. RabbitMQ quotes a URI that it refuses, and its message may be cut off in the
 # middle.
 _LOGIN = re.compile(r"://[^/\s]*@|://\S*$")
@@ -71,6 +78,12 @@ class Compared:
     def record(self) -> dict[str, Any]:
         """A copy of the cluster's record of its last provisioning; empty if there is none."""
         return dict(self.broker.parameter(PARAMETER))
+
+    @property
+    def last_applied(self) -> Applied | None:
+        """The files that the record has, without the definitions themselves and their history."""
+        stored = applied.read(self.record, with_definitions=False)
+        return stored and Applied(stored.source, stored.files, stored.held)
 
     @property
     def is_new_cluster(self) -> bool:
@@ -107,9 +120,11 @@ def _distrusted(recorded: Compared, own: Compared) -> Compared:
     corrected.
     """
 
+    own_differences = {difference.key: difference for difference in own.differences}
+
     def is_only_recorded(difference: RowDifference) -> bool:
         if difference.key not in recorded.wanted.rows:  # such as the copy of a policy
-            return difference.cause is Cause.EDIT and difference not in own.differences
+            return difference.cause is Cause.EDIT and difference != own_differences.get(difference.key)
         return difference.is_due and recorded.wanted.rows[difference.key] != own.wanted.rows.get(difference.key)
 
     differences = [
@@ -157,7 +172,6 @@ class Provisioner:
         self._settings = settings
         self._ctl = acts
         self._complete = complete
-        self._monotonic = monotonic
         self._source = DefinitionsSource(definitions, settings.quorum_vhosts)
         self._file_fingerprint = self._source.fingerprint
         self._settings_hash = wanted_stamp(settings, complete(None))[:16]
@@ -170,7 +184,9 @@ class Provisioner:
         self.on_deleted_queues: Callable[[tuple[str, ...]], None] = lambda _: None
         self._reported_queues: frozenset[str] = frozenset()  # those of them that are not known to be back yet
         self._findings = QueueReport()  # the drift and leftovers of the last comparison
-        self._compared_at = -math.inf
+        self._schedule = ComparisonSchedule(COMPARE_SECONDS, monotonic)
+        # The leftovers that an inspection cannot find, because the record is stored in parts.
+        self._compared_leftovers: frozenset[Thing] = frozenset()
         self._required_queues: frozenset[str] = frozenset()  # as "vhost name"
         # The configured accounts, permissions and queues; None while the cluster has another configuration.
         self._wanted_things: frozenset[Thing] | None = None
@@ -208,15 +224,15 @@ class Provisioner:
     def queues(self) -> QueueReport:
         """Inspect the queues, and add to the report how the cluster differs from its definitions.
 
-        The definitions are compared again only after COMPARE_SECONDS or a provisioning, and never in a minority.
+        The definitions are compared again only on schedule or after a provisioning, and never in a minority.
         Otherwise the last findings are repeated.
         """
         report = self._ctl.replicas.queues()
         # A minority's metadata may be out of date, or slow to read.
         is_minority = 2 * len(report.running) < len(report.members)
-        if not is_minority and self._monotonic() - self._compared_at >= COMPARE_SECONDS:
+        if not is_minority:
             with suppress(CommandFailed):  # the replicas matter more, so keep the last findings and go on
-                self._remember_findings(self._compare_in_force())
+                self._schedule.run(self._read_state, self._refresh_findings)
         self._reported_queues -= {queue.label for queue in report.queues}
         return replace(
             report,
@@ -227,10 +243,19 @@ class Provisioner:
             needs_provisioning=self._findings.needs_provisioning,
         )
 
+    def _read_state(self) -> object:
+        return self._ctl.read_json(live.CHECKSUM, deadline_seconds=live.SECONDS), self.members()
+
+    def _refresh_findings(self) -> int:
+        """Compare the definitions, remember the findings, and return the broker's number of rows."""
+        comparison = self._compare_in_force()
+        self._remember_findings(comparison)
+        return sum(map(len, comparison.broker.definitions.values()))
+
     def provision(self, cluster_id: str) -> None:
         """Import the rows that were edited or lost, and update the record. Raises CommandFailed; then run it again."""
         comparison = self._compare_in_force()
-        last_applied = applied.read(comparison.record)
+        last_applied = comparison.last_applied
         members = self.members()
         uses_own_file = comparison.source is self._source
         held: tuple[str, ...] = ()
@@ -256,13 +281,14 @@ class Provisioner:
             raise OperationRefused("the definitions have not reached the monitor's broker: type the command again")
         if members.settings - {self._settings_hash}:
             raise OperationRefused("the members differ in their settings or release: finish that change first")
-        source = DefinitionsSource(handover["definitions"], tuple(handover["quorum_vhosts"]))
+        definitions = handover["definitions"] and compacted(handover["definitions"])
+        source = DefinitionsSource(definitions, tuple(handover["quorum_vhosts"]))
         try:
             operator_files.check_needs(Path("the definitions"), source.definitions, self._settings)
         except ConfigurationError as error:
             raise OperationRefused(str(error)) from error
         comparison = compared(read_live(self._ctl), source, self._settings, self._complete)
-        last_applied = applied.read(comparison.record)
+        last_applied = comparison.last_applied
         (stamp, origins) = applied.stamp_in(comparison.record)
         if last_applied is None:
             raise OperationRefused("the cluster has not been provisioned yet: type the command again")
@@ -289,7 +315,7 @@ class Provisioner:
             if difference.cause is Cause.LEFTOVER and difference.key in agreed
         ]
         return (
-            f"{summary}; kept, since they are streams, hold messages or are in use: {', '.join(kept)}"
+            f"{summary}; kept, since they are streams, hold messages or are in use: {listed(tuple(kept), _NAMES_MAX)}"
             if kept
             else summary
         )
@@ -299,15 +325,18 @@ class Provisioner:
 
         Streams are kept, and so are queues that hold messages, are in use or do not answer.
         """
-        self._remember_findings(self._compare_in_force())
+        comparison = self._compare_in_force()
+        self._remember_findings(comparison)
         unwanted = self._leftovers(self._ctl.replicas.queues())
-        kept = self._ctl.remove(unwanted) if unwanted else frozenset()
-        self._compared_at = -math.inf
-        sentences = [
-            f"removed {', '.join(leftovers.in_words(thing) for thing in unwanted if thing not in kept) or 'nothing'}"
-        ]
+        kept = self._remove_things(unwanted)
+        removed = [thing for thing in unwanted if thing not in kept]
+        if removed and record_store.is_split(comparison.broker):  # The broker updates only a record that is whole.
+            made = sorted(map(list, wanted_rows.made_things(comparison.record).difference(removed)))
+            record_store.write(self._ctl, comparison.broker, comparison.record | {"made": made}, self.members())
+        self._schedule.reset()
+        sentences = [f"removed {listed(tuple(map(leftovers.in_words, removed)), _NAMES_MAX) or 'nothing'}"]
         if kept:
-            kept_names = ", ".join(map(leftovers.in_words, sorted(kept)))
+            kept_names = listed(tuple(map(leftovers.in_words, sorted(kept))), _NAMES_MAX)
             sentences.append(
                 f"kept {kept_names}: only queues that answer, are empty and unused are removed, and no stream"
             )
@@ -315,7 +344,8 @@ class Provisioner:
 
     def _leftovers(self, report: QueueReport) -> list[Thing]:
         """Return the accounts, permissions and queues that were once provisioned and are no longer configured."""
-        return [] if self._wanted_things is None else leftovers.beyond(report.provisioned[1], self._wanted_things)
+        existing = report.provisioned[1] | self._compared_leftovers
+        return [] if self._wanted_things is None else leftovers.beyond(existing, self._wanted_things)
 
     def _compare_in_force(self) -> Compared:
         """Read the broker, and compare it with the definitions in force.
@@ -325,20 +355,27 @@ class Provisioner:
         """
         broker = read_live(self._ctl)
         record = broker.parameter(PARAMETER)
-        last_applied = applied.read(record)
+        recorded_source = self._superseding_source(record)
 
         def against(source: DefinitionsSource) -> Compared:
             return compared(broker, source, self._settings, self._complete, self.stamp)
 
-        if last_applied is None or not last_applied.outranks(self._file_fingerprint, self.members()):
+        if recorded_source is None:
             return against(self._source)
         if applied.is_signed(record, signer(self._settings, PARAMETER)):
-            return against(last_applied.source)
+            return against(recorded_source)
         own = against(self._source)
         try:
-            return _distrusted(against(last_applied.source), own)
+            return _distrusted(against(recorded_source), own)
         except (AttributeError, KeyError, TypeError, ValueError):  # malformed, so rmqcluster did not write this record
             return own
+
+    def _superseding_source(self, record: Mapping[str, Any]) -> DefinitionsSource | None:
+        """Return the record's definitions if they take precedence over this member's file."""
+        last_applied = applied.read(record)
+        if last_applied is None or not last_applied.outranks(self._file_fingerprint, self.members()):
+            return None
+        return last_applied.source
 
     def _remember_findings(self, comparison: Compared) -> None:
         """Store the required queues, drift and leftovers, on which `queues` reports until the next comparison.
@@ -346,8 +383,7 @@ class Provisioner:
         Drift and leftovers are not reported while the cluster is provisioned with another configuration than this
         member's, because that one may still want those rows.
         """
-        self._compared_at = self._monotonic()
-        last_applied = applied.read(comparison.record)
+        last_applied = comparison.last_applied
         converting = comparison.broker.converting
         queues = (
             row
@@ -365,6 +401,7 @@ class Provisioner:
             not last_applied
             or (uses_own_file and last_applied.files[0] != self._file_fingerprint)
             or last_applied.still_held(self.members()) != last_applied.held
+            or record_store.has_wrong_form(comparison.broker, self.members())
         )
         lost = [
             difference
@@ -372,6 +409,10 @@ class Provisioner:
             if difference.cause is Cause.LOST and difference.key not in self._stubborn
         ]
         unwanted = [difference for difference in comparison.differences if difference.cause is Cause.LEFTOVER]
+        made = wanted_rows.made_things(comparison.record) if record_store.is_split(comparison.broker) else frozenset()
+        self._compared_leftovers = made.intersection(
+            wanted_rows.thing(difference.section, difference.row) for difference in unwanted
+        )
         drift = [
             difference
             for difference in comparison.differences
@@ -441,9 +482,8 @@ class Provisioner:
         origins = [f"{self._settings_hash}-{file}" for file in files]
         fields = now_applied.as_fields(signer(self._settings, PARAMETER) if comparison.is_trusted else None)
         record = {**head, "made": sorted(map(list, provisioned_things)), "covers": origins, **fields}
-        if record != after.record:
-            self._ctl.set_global_parameter(PARAMETER, record)
-        self._compared_at = -math.inf
+        record_store.write(self._ctl, after.broker, record, self.members())
+        self._schedule.reset()
         return after
 
     def _report_deleted_queues(self, comparison: Compared) -> None:
@@ -492,8 +532,8 @@ class Provisioner:
                 ):
                     content.setdefault(section, []).append(row)
         try:
-            if content:
-                self._ctl.import_definitions(json.dumps(content).encode())
+            for batch in batches({section: content.get(section, []) for section in IMPORT_ORDER}, IMPORT_WORK_MAX):
+                self._ctl.import_definitions(json.dumps(batch).encode())
         except CommandFailed as error:
             # Some rows may have been imported. Record the edited ones as pending and as possible leftovers: if
             # the operator takes the edit back, they then neither count as drift nor are forgotten.
@@ -507,7 +547,7 @@ class Provisioner:
                 signing = signer(self._settings, PARAMETER)
                 fields = last_applied.as_fields(signing if applied.is_signed(comparison.record, signing) else None)
                 with suppress(CommandFailed):
-                    self._ctl.set_global_parameter(PARAMETER, comparison.record | fields)
+                    record_store.write(self._ctl, comparison.broker, comparison.record | fields, self.members())
             raise CommandFailed(_LOGIN.sub("://****@", str(error)), timed_out=error.timed_out) from None
 
     def _add_default_account(self, comparison: Compared) -> None:
@@ -538,19 +578,24 @@ class Provisioner:
         messages, are in use or do not answer.
         """
         things = {difference.key: wanted_rows.thing(difference.section, difference.row) for difference in removals}
-        if others := sorted(
-            (difference for difference in removals if not things[difference.key]),
-            key=lambda difference: difference.section != "bindings",
-        ):
-            expression = live.removal([[difference.section, difference.row] for difference in others])
+        others = [[difference.section, difference.row] for difference in removals if not things[difference.key]]
+        others.sort(key=lambda entry: entry[0] != "bindings")
+        for start in range(0, len(others), REMOVED_ROWS_MAX):
+            expression = live.removal(others[start : start + REMOVED_ROWS_MAX])
             self._ctl.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS)
-        if guarded := list(filter(None, things.values())):
-            self._ctl.remove(guarded)
+        self._remove_things(list(filter(None, things.values())))
+
+    def _remove_things(self, things: Sequence[Thing]) -> set[Thing]:
+        """Remove these accounts, permissions and queues in batches, and return those that stay."""
+        kept: set[Thing] = set()
+        for start in range(0, len(things), REMOVED_THINGS_MAX):
+            kept |= self._ctl.remove(things[start : start + REMOVED_THINGS_MAX])
+        return kept
 
     def _await_queues(self, before: Compared, due: Sequence[RowDifference]) -> Compared:
         """Wait until the lasting queues among the imported rows, `due`, exist, and return a new comparison.
 
-        An import may continue after its command has ended. Raises CommandFailed if it takes too long.
+        An import may continue after its command has ended. Raises CommandFailed if it stops making progress.
         """
         after = before
         awaited = {
@@ -567,9 +612,12 @@ class Provisioner:
                 if difference.action is Action.ADD and difference.key in awaited
             ]
 
-        if missing := self._settling.until_gone(absent):
-            detail = f"missing queues: {len(missing)}, {missing[0].subject} first"
-            raise CommandFailed(f"the import of definitions has not finished: {detail}")
+        missing_before = len(awaited)
+        while missing := self._settling.until_gone(absent):
+            if len(missing) >= missing_before:
+                detail = f"missing queues: {len(missing)}, {missing[0].subject} first"
+                raise CommandFailed(f"the import of definitions has not finished: {detail}")
+            missing_before = len(missing)
         return after
 
 

@@ -17,7 +17,8 @@ import base64
 import json
 import zlib
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
+from dataclasses import fields as dataclass_fields
 from typing import Any
 
 from rmqcluster.base.config.derived import keyed_hash
@@ -25,11 +26,12 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import SIGNATURE, Signer
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.definitions import rows
-from rmqcluster.broker.definitions.reading import Definitions
+from rmqcluster.broker.definitions.reading import Definitions, compactor
 from rmqcluster.cluster.core.differences import MemberFiles
+from rmqcluster.errors import TooLarge
 
 FILES_MAX = 16  # how many fingerprints the record keeps
-_BYTES_MAX = 32 * 1024 * 1024  # the limit for the decompressed record; a definitions file has at most 1 MiB
+_BYTES_MAX = 32 * 1024 * 1024  # the limit for the decompressed record
 # The field that replaces a plain password. It has two hashes that are keyed with the cookie, joined by a colon: one
 # of the empty string, which identifies the cookie, and one of the password.
 PASSWORD_DIGEST = "password_digest"  # noqa: S105 - the name of a field
@@ -50,7 +52,8 @@ class DefinitionsSource:
         """Return a copy with digests in place of all secrets."""
         sections = (self.definitions or {}).items()
         sealed_sections = {
-            section: [sealed(section, row, cookie) for row in section_rows] for section, section_rows in sections
+            section: [sealed(section, row, cookie) if rows.secret_field(section, row) else row for row in section_rows]
+            for section, section_rows in sections
         }
         return DefinitionsSource(None if self.definitions is None else sealed_sections, self.quorum_vhosts)
 
@@ -67,8 +70,14 @@ class Applied:
     left: tuple[str, ...] = ()  # leftovers: rows that were applied once, are no longer wanted, and still exist
 
     def as_text(self) -> str:
-        """Return this as compressed JSON in base64."""
-        return base64.b64encode(zlib.compress(json.dumps(asdict(self)).encode())).decode()
+        """Return this as compressed JSON in base64. Raises TooLarge if `read` would refuse it."""
+        text = json.dumps(self, default=_fields_of).encode()
+        if len(text) > _BYTES_MAX:
+            raise TooLarge(
+                f"the record of the definitions would have {len(text):,} bytes, and the limit is {_BYTES_MAX:,}. "
+                "Let applications declare some of the queues instead"
+            )
+        return base64.b64encode(zlib.compress(text)).decode()
 
     def as_fields(self, signer: Signer | None) -> dict[str, str]:
         """Return the fields that store this in the record, with a signature if there is a `signer`."""
@@ -88,14 +97,26 @@ class Applied:
         return tuple(file for file in self.held if file in members.files or not members.are_all)
 
 
-def read(record: Mapping[str, Any]) -> Applied | None:
+def _fields_of(instance: Any) -> dict[str, object]:
+    """Return a dataclass's fields by name. `asdict` would copy every row."""
+    return {entry.name: getattr(instance, entry.name) for entry in dataclass_fields(instance)}
+
+
+def _unless_in_vhost(parsed: dict[str, Any]) -> object:
+    return None if "vhost" in parsed else parsed
+
+
+def read(record: Mapping[str, Any], *, with_definitions: bool = True) -> Applied | None:
     """Return the applied definitions in the record, or None if it is malformed or predates them.
 
-    The signature is not checked; see `is_signed`.
+    The signature is not checked; see `is_signed`. Without `with_definitions`, the source has none: their rows take
+    most of the memory, and are dropped as they are parsed.
     """
     try:
-        stored = parse_json(zlib.decompressobj().decompress(base64.b64decode(record["applied"]), _BYTES_MAX))
-        source = DefinitionsSource(stored["source"]["definitions"], tuple(stored["source"]["quorum_vhosts"]))
+        text = zlib.decompressobj().decompress(base64.b64decode(record["applied"]), _BYTES_MAX).decode()
+        stored = parse_json(text, object_hook=compactor() if with_definitions else _unless_in_vhost)
+        definitions = stored["source"]["definitions"]
+        source = DefinitionsSource(definitions if with_definitions else None, tuple(stored["source"]["quorum_vhosts"]))
         files, held, pending, leftover_keys = (tuple(stored[name]) for name in ("files", "held", "pending", "left"))
         digests = dict(stored["digests"])
     except (KeyError, TypeError, ValueError, zlib.error):

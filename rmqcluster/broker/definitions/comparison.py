@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cached_property
 from typing import Any
 
 from rmqcluster.base.config.settings import MONITOR_USER, Secret
@@ -193,6 +194,8 @@ class _Comparison:
         leftover_keys = {
             key for key in leftover_keys if not key.startswith("users ") or TAG in rows.tags(self._live_rows[key])
         }
+        if not leftover_keys:
+            return
         # For each exchange, count the bindings from or to it that are not leftovers themselves.
         other_bindings = Counter(
             (row["vhost"], name)
@@ -253,11 +256,12 @@ class _Comparison:
         vhost = add.row["name"] if add.section == "vhosts" else add.row.get("vhost")
         if SEALED in add.row or vhost is None or rows.key("vhosts", {"name": vhost}) in self._live_rows:
             return False
-        return any(
-            row["vhost"] == vhost and is_lasting(row)
-            for kind in ("queues", "exchanges")
-            for row in self._wanted.of(kind)
-        )
+        return vhost in self._vhosts_with_topology
+
+    @cached_property
+    def _vhosts_with_topology(self) -> set[str]:
+        """The vhosts in which a lasting queue or exchange is wanted."""
+        return {row["vhost"] for kind in ("queues", "exchanges") for row in self._wanted.of(kind) if is_lasting(row)}
 
     def _present(self, template: RowDifference, live_row: Row) -> RowDifference | None:
         """Return how the broker's row differs from the wanted one in `template`, or None if it does not."""

@@ -68,6 +68,8 @@ class ConcernKind(StrEnum):
     ALARM = "alarm"
     DISK = "disk"
     SETTING = "setting"
+    MEMORY = "memory"
+    ROUNDS = "rounds"
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,20 +4,23 @@ An import can add and change rows, but never removes one. The expressions are ev
 """
 
 import base64
+import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from rmqcluster.broker.argument_types import BINDINGS, SHOWN
-from rmqcluster.broker.definitions.reading import Definitions
+from rmqcluster.broker.definitions import large_parameters
+from rmqcluster.broker.definitions.reading import Definitions, compacted
 from rmqcluster.broker.definitions.rows import SECTIONS, key
-from rmqcluster.broker.erlang import as_json, called, function, inlined, json_call
+from rmqcluster.broker.erlang import as_json, called, compiled_if_wide, function, inlined, json_call
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import CommandFailed
 
 SECONDS = 30.0  # the deadline for one expression
 
-EXPRESSION = inlined(function("definitions/export"), BINDINGS) + "."  # `parse` reads its answer.
+EXPRESSION = compiled_if_wide(inlined(function("definitions/export"), BINDINGS) + ".")  # `parse` reads its answer.
+CHECKSUM = json_call(function("definitions/checksum"))
 REMOVE = function("definitions/remove_rows")
 HAND_OVER = function("definitions/hand_over")
 # Returns the request that `handing_over` has left, and erases it on all brokers.
@@ -31,9 +34,13 @@ class Live:
     definitions: Definitions = field(repr=False)
     version: str
 
+    @property
+    def global_parameters(self) -> large_parameters.Parameters:
+        return large_parameters.by_name(self.definitions["global_parameters"])
+
     def parameter(self, name: str) -> Mapping[str, Any]:
         """Return the value of a global parameter. It is empty if there is none, or if it is not a JSON object."""
-        value = next((row.get("value") for row in self.definitions["global_parameters"] if row["name"] == name), None)
+        value = large_parameters.joined(self.global_parameters, name)
         return value if isinstance(value, dict) else {}
 
     @property
@@ -57,12 +64,14 @@ def handing_over(request: str) -> str:
 
     A request contains the secrets of the definitions file, and this way it reaches no disk or export.
     """
-    return json_call(HAND_OVER, f'<<"{base64.b64encode(request.encode()).decode()}">>')
+    # Erlang needs many times a literal's size in memory to parse and evaluate it.
+    packed = base64.b64encode(zlib.compress(request.encode())).decode()
+    return json_call(HAND_OVER, f'base64:encode(zlib:uncompress(base64:decode(<<"{packed}">>)))')
 
 
 def parse(answer: Any) -> Live:
     """Parse the answer to `EXPRESSION`. Raises CommandFailed if it has another shape."""
     try:
-        return Live({section: [dict(row) for row in answer[section]] for section in SECTIONS}, answer["version"])
-    except (KeyError, TypeError, ValueError) as error:
+        return Live(compacted({section: answer[section] for section in SECTIONS}), answer["version"])
+    except (AttributeError, KeyError, TypeError) as error:
         raise CommandFailed(f"the broker reported its definitions in an unknown form: {error}") from error

@@ -7,7 +7,7 @@ checks, for typos and wrong values.
 """
 
 import json
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from rmqcluster.cluster.core.upkeep import listed as listed_names
 from rmqcluster.errors import ConfigurationError
 
 SHIPPED_VHOST = "/fog"  # In the files that rmqcluster ships, this stands for the one that RMQCLUSTER_VHOST names.
+FILE_BYTES_MAX = 8 * files.MIB
 PROBLEMS_MAX = 200  # the most to report of one kind, since a generated file may repeat its mistake in every row
 _STOCK_VHOST = "/"  # Every stock broker has it, so files that were written for one do not list it.
 _SECTIONS = ("vhosts", "users", "permissions", "topic_permissions", "parameters", "global_parameters", "policies")
@@ -87,7 +88,7 @@ def read(path: Path, vhost: str = SHIPPED_VHOST) -> tuple[Definitions | None, li
         raise ConfigurationError(f"RMQCLUSTER_DEFINITIONS: {path} does not exist.") from None
     except OSError as error:
         raise ConfigurationError(f"RMQCLUSTER_DEFINITIONS: {path} cannot be read: {error.strerror}.") from error
-    text = files.read_text(path)
+    text = files.read_text(path, FILE_BYTES_MAX)
     try:
         definitions, problems = _examined(parse_json(text), vhost)
     except json.JSONDecodeError as error:
@@ -121,7 +122,7 @@ def repeated_key(path: Path) -> str | None:
     Call it only for a file that `load` accepts.
     """
     try:
-        parse_json(files.read_text(path), unique_keys=True)
+        parse_json(files.read_text(path, FILE_BYTES_MAX), unique_keys=True)
     except ValueError as error:
         return f"{path}: {error}"
     return None
@@ -130,6 +131,25 @@ def repeated_key(path: Path) -> str | None:
 def identity(section: str, row: Mapping[str, object]) -> str:
     """Return a text that is equal for two rows of a section exactly if they define the same thing."""
     return json.dumps([row.get(key) or None for key in _IDENTITY.get(section, ("vhost", "name"))], sort_keys=True)
+
+
+def compactor() -> Callable[[dict[str, object]], dict[str, object]]:
+    """Return a function that makes a row share its strings with earlier rows, to save memory, and returns that row."""
+    strings: dict[str, str] = {}
+
+    def compact(row: dict[str, object]) -> dict[str, object]:
+        for name, value in row.items():
+            if isinstance(value, str):
+                row[name] = strings.setdefault(value, value)
+        return row
+
+    return compact
+
+
+def compacted(definitions: Definitions) -> Definitions:
+    """Return the definitions with the same rows, which now share their strings."""
+    compact = compactor()
+    return {section: list(map(compact, section_rows)) for section, section_rows in definitions.items()}
 
 
 def with_vhost(definitions: Definitions, vhost: str) -> Definitions:
@@ -163,7 +183,7 @@ def _examined(document: object, vhost: str) -> tuple[Definitions | None, list[st
     if malformed:
         return None, malformed
     definitions = {name: [{**_DEFAULTS.get(name, {}), **row} for row in document[name]] for name in sections}
-    definitions = _placed(definitions, document, vhost)
+    definitions = compacted(_placed(definitions, document, vhost))
     if _STOCK_VHOST in _named_vhosts(definitions):
         definitions = with_vhost(definitions, _STOCK_VHOST)
     problems = list(_vhost_problems(definitions))

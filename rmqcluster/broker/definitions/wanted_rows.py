@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from rmqcluster.base.config.settings import Settings
-from rmqcluster.broker.definitions import applied, leftovers, rows
+from rmqcluster.broker.definitions import applied, large_parameters, leftovers, rows
 from rmqcluster.broker.definitions.desired import PARAMETER, as_recorded, document
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import Row
@@ -79,7 +79,10 @@ def wanted(settings: Settings, definitions: Definitions | None, quorum_vhosts: t
     entries = {rows.key(QUORUM_VHOSTS, {"name": entry}): entry for entry in quorum_vhosts}
     recorded = _rows_by_key(as_recorded(settings), definitions)
     digests = {key: _digest(section, row, settings) for key, (section, row) in recorded.items()}
-    return Wanted(_rows_by_key(settings, definitions), entries, digests | dict.fromkeys(entries, ""))
+    # The recorded rows differ only in the limits of accounts.
+    accounts = _rows_by_key(settings, {"users": (definitions or {}).get("users", [])})
+    recorded.update((key, entry) for key, entry in accounts.items() if entry[0] == "users")
+    return Wanted(recorded, entries, digests | dict.fromkeys(entries, ""))
 
 
 def _rows_by_key(settings: Settings, definitions: Definitions | None) -> dict[str, tuple[str, Row]]:
@@ -94,22 +97,26 @@ def history(record: Mapping[str, Any], in_force: Wanted | None = None) -> Histor
 
     An earlier release records no digests. Pass what it has provisioned as `in_force`, if its stamp shows what that was.
     """
-    try:
-        things = leftovers.read(record.get("made", ()))
-    except (TypeError, ValueError):  # Any administrator may have overwritten the record.
-        things = frozenset()
     made_keys = frozenset(
         rows.key(_MADE[kind][0], {"vhost": vhost, _MADE[kind][1]: name})
-        for kind, vhost, name in things
+        for kind, vhost, name in made_things(record)
         if kind in _MADE
     )
-    if last_applied := applied.read(record):
+    if last_applied := applied.read(record, with_definitions=False):
         return History(
             last_applied.digests,
             frozenset(last_applied.pending),
             made_keys.union(last_applied.digests, last_applied.left),
         )
     return History(in_force.digests if in_force else None, ever=made_keys)
+
+
+def made_things(record: Mapping[str, Any]) -> frozenset[leftovers.Thing]:
+    """Return the accounts, permissions and queues that the record lists as provisioned."""
+    try:
+        return leftovers.read(record.get("made", ()))
+    except (TypeError, ValueError):  # Any administrator may have overwritten the record.
+        return frozenset()
 
 
 def thing(section: str, row: Row) -> leftovers.Thing | None:
@@ -155,7 +162,7 @@ def _belongs_to_broker(section: str, row: Row) -> bool:
     """Tell whether this is a row that an export contains, but that is not the operator's to define."""
     name = str(row.get("name"))
     if section == "global_parameters":
-        return name in _OF_THE_CLUSTER
+        return name in _OF_THE_CLUSTER or large_parameters.is_part(name, of=PARAMETER)
     return row.get("user") == "guest" or (section in ("queues", "exchanges") and name.startswith("amq."))
 
 

@@ -141,10 +141,11 @@ def _examine(session: Session, asked: Asked) -> planning.Examined:
     except ValueError as allowed:
         raise WrongArgument(f"--quorum-vhosts: give {allowed}") from None
     if asked.file == "-":
-        content = files.read_stream(sys.stdin.buffer, "the standard input")
+        content = files.read_stream(sys.stdin.buffer, "the standard input", reading.FILE_BYTES_MAX)
         return planning.examine(session, planning.source_in(content, settings.vhost, quorum_vhosts))
     if asked.file:
-        files.read_bytes(path)  # raises if the file is missing, which only the default file may be
+        # This raises if the file is missing, which only the default file may be.
+        files.read_bytes(path, reading.FILE_BYTES_MAX)
     examined = planning.examine(session, DefinitionsSource(reading.load(path, settings.vhost), quorum_vhosts))
     if examined.is_superseded and not (asked.file or session.demo):
         raise OperationRefused(

@@ -32,6 +32,7 @@ class MemberFiles(NamedTuple):
     settings: frozenset[str] = frozenset()
     files: frozenset[str] = frozenset()
     are_all: bool = False  # every listed member is confirmed and announces an origin, which older releases do not
+    has_earlier_release: bool = False  # one of them runs 0.17.0 or earlier
 
 
 VERSIONS_DIFFER = "the RabbitMQ versions differ"
@@ -85,7 +86,12 @@ def member_files(o: Observation) -> MemberFiles:
     are_all = o.view is not None and o.view.members <= {
         member.node for member in members if member.origin and member.mutual
     }
-    return MemberFiles(frozenset(origin[0] for origin in origins), frozenset(origin[2] for origin in origins), are_all)
+    return MemberFiles(
+        frozenset(origin[0] for origin in origins),
+        frozenset(origin[2] for origin in origins),
+        are_all,
+        has_earlier_release=not all(member.renews_operations for member in members),
+    )
 
 
 def by_node(values: Mapping[str, str]) -> str:

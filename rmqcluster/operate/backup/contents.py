@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from rmqcluster.broker.argument_types import EXACT
+from rmqcluster.broker.definitions import large_parameters
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import omits_internal_exchanges
 from rmqcluster.broker.definitions.rows import SECTIONS as SECTIONS
@@ -69,7 +70,7 @@ class Inventory:
         The result is empty if there is no such parameter, or if an administrator has set it to something other than an
         object.
         """
-        value = next((row.get("value") for row in self.rows("global_parameters") if row.get("name") == name), None)
+        value = large_parameters.joined(large_parameters.by_name(self.rows("global_parameters")), name)
         return value if isinstance(value, dict) else {}
 
     @property

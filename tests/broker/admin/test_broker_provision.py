@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import zlib
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -12,15 +13,17 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import signer
+from rmqcluster.broker.admin import comparison_schedule, provision
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
-from rmqcluster.broker.definitions import applied, live
+from rmqcluster.broker.definitions import applied, large_parameters, live
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.rows import SECTIONS, in_words, key
-from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
+from rmqcluster.cluster.core.differences import MemberFiles, member_files, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed, OperationRefused
+from tests.support.builders import monitor_builder, rule_builder
 from tests.support.builders.broker_given import ADMIN, DEFINITIONS, SETTINGS
 
 
@@ -66,6 +69,12 @@ class Broker:
         if expression == live.TAKE_OVER:
             return self.request
         return json.loads(json.dumps({"version": "4.2.5", **{section: self.of(section) for section in SECTIONS}}))
+
+    def eval_json(self, expression, **_):
+        """Remove the rows that are the expression's last argument."""
+        self._do("remove rows")
+        for section, row in json.loads(base64.b64decode(re.findall(r'decode\(<<"(.*?)">>', expression)[-1])):
+            self.drop(section, **row)
 
     def strange_contents(self) -> tuple[str, ...]:
         return ()
@@ -133,6 +142,9 @@ class Broker:
 
     def within(self, seconds: float) -> AbstractContextManager[None]:
         return nullcontext()
+
+    def await_end(self, has_exited: object) -> bool:
+        return True
 
     def prepare_boot(self) -> None:
         self._do("prepare_boot")
@@ -553,3 +565,86 @@ def test_each_deletion_of_a_defined_queue_is_reported_once(ignored_section):
         provisioner.provision("c1")
 
         assert reports == [("/fog tasks.normal",)] * count
+
+
+def with_devices(count):
+    queues = [{**DEFINITIONS["queues"][0], "name": f"device.{number}"} for number in range(count)]
+    return {**DEFINITIONS, "queues": [*DEFINITIONS["queues"], *queues]}
+
+
+def largest_parameter(broker):
+    return max(len(json.dumps(row["value"])) for row in broker.of("global_parameters"))
+
+
+def test_a_large_record_is_split_except_beside_an_earlier_release(edited, monkeypatch):
+    whole = edited.ours
+    monkeypatch.setattr(large_parameters, "BYTES_MAX", 1000)
+    holder = member(edited, with_ttl(1))
+    assert holder.queues().needs_provisioning
+    holder.provision("c1")
+    assert largest_parameter(edited) <= 1000
+    assert not holder.queues().needs_provisioning
+
+    holder = member(edited, with_ttl(1))
+    mixed = holder.members()._replace(has_earlier_release=True)
+    holder.members = lambda: mixed
+    assert holder.queues().needs_provisioning
+    holder.provision("c1")
+    assert (edited.ours, ttl_of(edited), holder.queues().needs_provisioning) == (whole, 2, False)
+    assert {row["name"] for row in edited.of("global_parameters")} == {"cluster_name", "rmqcluster"}
+
+
+@pytest.mark.parametrize("is_updated", [True, False])
+def test_an_earlier_release_is_recognised_by_its_announcement(is_updated):
+    releases = {rule_builder.A: True, rule_builder.B: True, rule_builder.C: is_updated}
+    announced = tuple(rule_builder.member(node, renews_operations=is_new) for node, is_new in releases.items())
+    assert member_files(monitor_builder.holder(announced=announced)).has_earlier_release == (not is_updated)
+
+
+def test_the_leftovers_in_a_split_record_are_pruned_once(monkeypatch):
+    monkeypatch.setattr(large_parameters, "BYTES_MAX", 1000)
+    broker = Broker()
+    holder = member(broker, with_devices(60))
+    holder.provision("c1")
+    applied_by(holder, broker, DEFINITIONS)
+    assert len(holder.queues().leftovers) == 60
+
+    assert holder.prune().endswith(" and 40 more")
+    assert len(broker.of("queues")) == len(DEFINITIONS["queues"])
+    broker.put("queues", vhost="/fog", name="device.1")
+    assert holder.prune() == "removed nothing"
+    assert largest_parameter(broker) <= 1000
+
+
+def test_a_large_import_takes_several_commands_with_the_bindings_last():
+    broker = Broker()
+    member(broker, with_devices(120)).provision("c1")
+    assert (broker.done.count("import"), len(broker.of("queues"))) == (3, 134)
+    assert sum(row.startswith("binding") for row in broker.imported) == len(DEFINITIONS["bindings"])
+
+
+def test_an_import_is_awaited_for_as_long_as_queues_appear():
+    broker = Broker(ignores="queues")
+    coming = list(DEFINITIONS["queues"])
+    Provisioner(
+        SETTINGS,
+        DEFINITIONS,
+        broker,
+        sleep=lambda _: broker.put("queues", **coming.pop()),
+        monotonic=lambda: len(broker.of("queues")) * provision.SETTLE_SECONDS / 2,
+    ).provision("c1")
+    assert (coming, broker.ours["cluster_id"]) == ([], "c1")
+
+
+def test_a_large_cluster_is_compared_again_only_after_a_change(edited, monkeypatch):
+    monkeypatch.setattr(comparison_schedule, "ROWS_MAX", 10)
+    monkeypatch.setattr(provision, "COMPARE_SECONDS", 0)
+    holder = member(edited, with_ttl(1))
+    holder.queues()
+    holder.queues()
+    with monkeypatch.context() as patch:
+        patch.setattr(provision, "read_live", lambda _: pytest.fail("the definitions were exported again"))
+        assert holder.queues().drift == ()
+
+    edited.drop("users", name="worker1")
+    assert holder.queues().drift == ("account worker1",)

@@ -84,7 +84,8 @@ def test_a_huge_a_missing_and_a_binary_file_are_refused(files, name):
     file = files.root / name
     with file.open("wb") as stream:
         stream.truncate(2**30)
-    assert [one for one in files.static()[0] if f"{file} is larger than 1 MiB" in one]
+    limit = 8 if name == "definitions.json" else 1
+    assert [one for one in files.static()[0] if f"{file} is larger than {limit} MiB" in one]
     file.write_bytes(b"\x7fELF\0\0")
     assert [one for one in files.static()[0] if f"{file}: line 1 contains a NUL" in one]
     file.unlink()

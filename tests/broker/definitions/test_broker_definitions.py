@@ -282,7 +282,7 @@ QUEUE = {"name": "q", "vhost": "/", "durable": True, "arguments": {}}
             {"vhosts": [{"name": "/"}], "queues": [QUEUE], "bindings": [{**BINDING, "source": "amq.tpoic"}]},
             "no exchange named 'amq.tpoic'",
         ),
-        ("x" * (1024 * 1024 + 1), "larger than 1 MiB"),
+        pytest.param("x" * (8 * 1024 * 1024 + 1), "larger than 8 MiB", id="too large"),
         ("[" * 100_000, "nested too deeply"),
     ],
 )

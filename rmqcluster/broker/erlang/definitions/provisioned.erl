@@ -1,6 +1,7 @@
 %% Returns [Stamp, Existing]: the stamp of the last provisioning, and those of the items it created that still exist.
 %% An item is [Kind, VHost, Name], for an account, a permission or a queue. An account counts only while it has our tag,
 %% because an operator may have created another of the same name.
+%% A record that is stored in parts gives no items here; the comparison of the definitions finds its leftovers.
 fun() ->
     Fields = case rabbit_runtime_parameters:value_global(rmqcluster) of Record when is_list(Record) ->
         Record; _ -> [] end,

@@ -11,9 +11,9 @@ fun(Shown, Rows) ->
         (<<"bindings">>, #{<<"vhost">> := VHost, <<"source">> := Source, <<"destination">> := To,
                 <<"destination_type">> := Kind, <<"routing_key">> := Key, <<"arguments">> := Arguments}) ->
             [rabbit_binding:remove(Binding, Actor)
-                || Binding <- rabbit_binding:list_for_source(rabbit_misc:r(VHost, exchange, Source)),
+                || Binding <- rabbit_binding:list_for_source_and_destination(rabbit_misc:r(VHost, exchange, Source),
+                    rabbit_misc:r(VHost, binary_to_atom(Kind, utf8), To)),
                 element(3, Binding) =:= Key,
-                element(4, Binding) =:= rabbit_misc:r(VHost, binary_to_atom(Kind, utf8), To),
                 Plain(Shown(element(5, Binding))) =:= Plain(Arguments)];
         (<<"exchanges">>, #{<<"vhost">> := VHost, <<"name">> := Name}) ->
             [] = rabbit_binding:list_for_destination(rabbit_misc:r(VHost, exchange, Name)),
