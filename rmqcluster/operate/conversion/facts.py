@@ -15,7 +15,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions.conversion import CLASSIC, Row
 from rmqcluster.broker.definitions.translation import OLDEST
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import as_json, compiled_if_wide, function, json_call
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.room import ALLOW_UNKNOWN_DISK
 from rmqcluster.cluster.core.versions import is_older, series
@@ -23,7 +23,15 @@ from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 120.0
 
-_FACTS = function("conversion/facts")
+# Only a constant can be compiled, so it takes the vhosts from the process dictionary.
+_FACTS = compiled_if_wide(
+    json_call(
+        function("conversion/facts"),
+        "get(rmqcluster_vhosts)",
+        as_json(on_purpose.PARAMETER),
+        as_json(ALLOW_UNKNOWN_DISK),
+    )
+)
 _TYPES = {"rabbit_classic_queue": "classic", "rabbit_quorum_queue": "quorum", "rabbit_stream_queue": "stream"}
 
 
@@ -103,7 +111,7 @@ def expression(vhosts: Collection[str] | None) -> str:
     Evaluating it changes nothing.
     """
     vhost_names = None if vhosts is None else sorted(vhosts)
-    return json_call(_FACTS, as_json(vhost_names), as_json(on_purpose.PARAMETER), as_json(ALLOW_UNKNOWN_DISK))
+    return f"put(rmqcluster_vhosts, {as_json(vhost_names)}), {_FACTS}"
 
 
 def parse(answer: Any) -> ConversionFacts:

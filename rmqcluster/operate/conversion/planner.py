@@ -33,13 +33,11 @@ from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.core.versions import NEWEST_FENCED, is_older, series
 from rmqcluster.operate.conversion import queues
 from rmqcluster.operate.conversion.facts import ConversionFacts, VhostFacts
+from rmqcluster.operate.conversion.rounds import pause_seconds, rounds
 from rmqcluster.operate.conversion.routing import VhostRouting
 
-# These four figures are used to estimate the pause. Every message is moved twice.
-_FENCE_SECONDS = 1.5
-_QUEUE_SECONDS = 0.5
-_MESSAGES_PER_SECOND = 5000
-_BYTES_PER_SECOND = 20 * 2**20
+REPLICA_MEMORY_BYTES = 128 * 2**10  # for one replica of an idle quorum queue
+_REPLICAS = 3
 _FEWER = "convert fewer queues at once"
 _RELAXED = "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration"
 _MARK = f"mark it as classic on purpose (the global parameter {on_purpose.PARAMETER})"
@@ -85,7 +83,9 @@ def decide(
     if plan.is_empty:
         return plan
     refusals = (*cluster_refusals(facts, _disk_bytes(plan), _FEWER), *_failing_declarations(facts, plan))
-    caveats = (*plan.caveats, *_scarce_memory(facts, plan))
+    new_quorum_count = sum(queue.old_type != queue.arguments[TYPE] for queue in plan.queues)
+    refusals += tuple(memory_refusals(facts, new_quorum_count, "convert only the queues that need replicas"))
+    caveats = (*plan.caveats, *_scarce_memory(facts, plan), *_several_rounds(plan))
     if facts.allows_unknown_disk:
         caveats += tuple(_unknown_disks(facts, plan, f"check that each has {_mib(_disk_bytes(plan))} to spare"))
     else:
@@ -195,7 +195,7 @@ class _VhostPlanner:
             stays_classic=tuple(self._stays),
             caveats=tuple(self._placed(self._caveats)),
             refusals=tuple(self._placed(self._refusals)),
-            pause_seconds=_pause_seconds(self._converted),
+            pause_seconds=pause_seconds(self._converted),
         )
 
     def _plan_named(self, name: str, wanted_arguments: Row | None, is_all: bool) -> None:
@@ -358,14 +358,6 @@ class _VhostPlanner:
         return [replace(concern, vhost=self._vhost.name, queue=queue or concern.queue) for concern in concerns]
 
 
-def _pause_seconds(converted: Sequence[QueueConversion]) -> float:
-    """Estimate how long clients are kept out while these queues of one vhost are converted."""
-    move_seconds = (
-        2 * (queue.messages / _MESSAGES_PER_SECOND + queue.bytes / _BYTES_PER_SECOND) for queue in converted
-    )
-    return round(_FENCE_SECONDS + _QUEUE_SECONDS * len(converted) + sum(move_seconds), 1) if converted else 0.0
-
-
 def _joined(plans: Sequence[ConversionPlan]) -> ConversionPlan:
     """Merge several plans into one. Vhosts are converted one after another, so its pause is their longest."""
     sections = [section.name for section in fields(ConversionPlan) if section.default == ()]
@@ -414,6 +406,28 @@ def _scarce_memory(facts: ConversionFacts, plan: ConversionPlan) -> Iterator[Con
         if member.memory_bytes < (margin := min(MOVER_MARGIN_BYTES, math.ceil(member.memory_limit * RESERVE))):
             problem = f"{member.name} is within {_mib(margin)} of its memory alarm, and no message moves while it is"
             yield Concern(ConcernKind.ALARM, problem, "let consumers catch up, or give it more memory")
+
+
+def _several_rounds(plan: ConversionPlan) -> Iterator[Concern]:
+    """Yield a caveat if the plan is too large to be carried out at once."""
+    if (count := len(rounds(plan))) > 1:
+        problem = f"this takes {count:,} rounds; clients are let in after each, and may be disconnected again"
+        yield Concern(ConcernKind.ROUNDS, problem, "if it is interrupted, run the same command again")
+
+
+def memory_refusals(facts: ConversionFacts, queue_count: int, less: str) -> Iterator[Concern]:
+    """Yield a refusal for each member whose memory alarm this many new quorum queues would raise, even when empty.
+
+    `less` is advice on how to need fewer. A small need is never refused, for the reason in `_scarce_memory`.
+    """
+    needed = queue_count * REPLICA_MEMORY_BYTES * _REPLICAS // max(len(facts.members), _REPLICAS)
+    for member in facts.members:
+        if member.memory_bytes is not None and needed > max(member.memory_bytes, MOVER_MARGIN_BYTES):
+            problem = (
+                f"{queue_count:,} more quorum queues need about {_mib(needed)} of memory on {member.name}, "
+                f"which has {_mib(member.memory_bytes)} below its alarm"
+            )
+            yield Concern(ConcernKind.MEMORY, problem, f"give it more memory, or {less}")
 
 
 def cluster_refusals(facts: ConversionFacts, needed: int, less: str) -> Iterator[Concern]:

@@ -26,6 +26,7 @@ from rmqcluster.operate.broker_choice import rows_as_administrator
 from rmqcluster.operate.command_record import CommandRecord, is_taken_over
 from rmqcluster.operate.conversion.converting import VhostConversion
 from rmqcluster.operate.conversion.planner import unknown_series
+from rmqcluster.operate.conversion.rounds import rounds
 from rmqcluster.operate.conversion.survey import steps_on
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
@@ -94,8 +95,12 @@ def carry_out(session: Session, plan: ConversionPlan, say: Callable[[str], None]
     try:
         with _running(record, steps):
             # The plan may name a half-converted queue, so an empty plan first finishes the earlier conversion.
-            parts = [ConversionPlan(), plan] if not plan.is_empty and unfinished(session) else [plan]
-            for part in parts:
+            if not plan.is_empty and unfinished(session):
+                results += _convert(steps, _PATIENTLY.call(partial(steps.start, ConversionPlan())), 0.0, say)
+            parts = rounds(plan)
+            for number, part in enumerate(parts, 1):
+                if len(parts) > 1:
+                    say(f"round {number:,} of {len(parts):,}")
                 vhosts = _PATIENTLY.call(partial(steps.start, part))
                 results += _convert(steps, vhosts, part.pause_seconds, say)
     except (KeyboardInterrupt, SystemExit):

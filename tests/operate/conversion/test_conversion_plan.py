@@ -1,15 +1,17 @@
 """What a conversion decides, from facts that are written out here."""
 
 import json
+from dataclasses import replace
 from hashlib import sha256
 
 import pytest
 
-from rmqcluster.broker.definitions.conversion import WantedQueue
+from rmqcluster.broker.definitions.conversion import ConversionPlan, QueueConversion, WantedQueue
 from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.conversion.facts import MemberFacts, parse
 from rmqcluster.operate.conversion.planner import decide, with_file_edits
+from rmqcluster.operate.conversion.rounds import rounds
 from tests.support.builders.conversion_builder import (
     DLX,
     GIB,
@@ -320,3 +322,25 @@ def test_names_stay_text():
 def test_an_answer_of_another_shape_is_an_error():
     with pytest.raises(CommandFailed, match="unknown form"):
         parse({"members": [{}]})
+
+
+@pytest.mark.parametrize(("room", "is_refused"), [(GIB // 16, True), (GIB, False)])
+def test_more_quorum_queues_than_fit_into_memory_are_refused_with_their_number(room, is_refused):
+    cluster = facts(*(queue(f"q{number}") for number in range(1000)))
+    members = [replace(member, memory_bytes=room) for member in cluster.members]
+    plan = decide(replace(cluster, members=members), all_in=["v"])
+
+    assert {refusal.kind for refusal in plan.refusals} == ({"memory"} if is_refused else set())
+    assert ("1,000 more quorum queues need about" in str(plan)) == is_refused
+    assert "this takes 2 rounds" in str(plan)
+
+
+def test_rounds_divide_only_a_large_vhost_and_change_its_default_last():
+    sizes = {"a": 400, "b": 400, "c": 700}
+    queues = tuple(QueueConversion(vhost, f"q{number}", QUORUM) for vhost in sizes for number in range(sizes[vhost]))
+    parts = rounds(ConversionPlan(queues, policies=({"name": "p"},), make_default=("a", "c", "empty")))
+
+    assert tuple(converted for part in parts for converted in part.queues) == queues
+    assert [{converted.vhost for converted in part.queues} for part in parts] == [{"a"}, {"b", "c"}, {"c"}]
+    assert [part.make_default for part in parts] == [("a",), (), ("c", "empty")]
+    assert [len(part.policies) for part in parts] == [1, 0, 0]
