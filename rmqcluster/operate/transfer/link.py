@@ -152,6 +152,9 @@ class RawLink:
         self.call(channel, spec.Channel.Open())
         return channel
 
+    def is_open(self, channel: int) -> bool:
+        return self.is_usable and channel in self._channels
+
     def close_channel(self, channel: int) -> None:
         """Close a channel, and discard all of `deliveries`. Never raises.
 

@@ -39,6 +39,7 @@ POLL_SECONDS = 0.02
 RETURNED_AT_ONCE = 5000  # A queue gets another RETURN_SECONDS for each this many messages.
 # If far more single acks than this come just before a channel closes, a quorum queue drops some of them.
 ACKS_AT_ONCE = 16
+LAST_ACK_SECONDS = 0.01  # the head start of the last ack before its channel closes
 # RabbitMQ allows 2,047 channels on a connection. Subscriptions beyond this many share the last channel.
 HELD_CHANNELS_MAX = 500
 _TAG = "rmqcluster"
@@ -73,6 +74,8 @@ class QueueReader:
         if self._single_acks > ACKS_AT_ONCE:
             with suppress(RmqclusterError):
                 self._link.wait(ACK_SECONDS)  # AMQP does not confirm acks, so give them time to take effect.
+        elif self._acknowledged or self._single_acks:
+            self._await_last_ack()
         if self._held and self._link.is_usable:
             with suppress(RmqclusterError):
                 self._change_channel()  # The broker may have closed the current channel.
@@ -81,6 +84,17 @@ class QueueReader:
                         break  # Consumers are taking the messages, so their order is not worth a wait.
         for channel in self._channels:
             self._link.close_channel(channel)
+
+    def _await_last_ack(self) -> None:
+        """Give the last ack time to reach the queue. AMQP has no way to be sure that it has.
+
+        An ack reaches a classic queue on another node through a relay, so the end of the channel can overtake it. The
+        queue would then deliver the acknowledged messages again.
+        """
+        if self._link.is_open(self._channel):
+            with suppress(RmqclusterError):
+                self.count()  # Once this is answered, the ack has arrived on the queue's node.
+                self._link.wait(LAST_ACK_SECONDS)
 
     def count(self) -> int:
         """Return the number of ready messages. A quorum queue that is slow to answer reports 0."""
