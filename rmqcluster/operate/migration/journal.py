@@ -6,7 +6,7 @@ process that moves the messages, writes its *report*. Neither parameter holds th
 administrator.
 
 Any account with the `policymaker` tag may write both. So the journal is signed, and the report never says where to
-connect.
+connect. Either is stored in parts if it is large. Earlier releases then refuse the journal, and forward nothing.
 """
 
 import re
@@ -20,6 +20,7 @@ from typing import Any
 from rmqcluster.base.commands import ToolCommand
 from rmqcluster.base.config.signatures import SIGNATURE, Signer
 from rmqcluster.base.text import printable
+from rmqcluster.broker.definitions import large_parameters
 from rmqcluster.broker.http import ManagementClient, StatusError, api_path
 from rmqcluster.client.servers import Servers
 from rmqcluster.cluster.core.queues.helpers import MIGRATION, MIGRATION_ACCOUNT, MIGRATION_REPORT
@@ -31,6 +32,7 @@ FORMAT = 1
 _NOT_FOUND = 404
 _ACCOUNT = re.compile(f"{MIGRATION_ACCOUNT}[0-9a-f]+")
 _SIGNED_FIELDS = ("format", "url", "amqp", "ca", "user", "password", "vhosts", "copied")
+_BULKY_FIELDS = {MIGRATION: ("ca", "vhosts", "copied"), MIGRATION_REPORT: ("links", "forwarded", "returns")}
 
 
 class JournalTrust(StrEnum):
@@ -87,8 +89,8 @@ def read(admin: ManagementClient, signer: Signer) -> tuple[Migration | None, For
 
     Raises BrokerUnavailable if the parameters cannot be read, or if the journal has an unknown form.
     """
-    values = {str(row.get("name")): row.get("value") for row in admin.rows("/api/global-parameters")}
-    if (journal := values.get(MIGRATION)) is None:
+    values = _parameters(admin)
+    if (journal := large_parameters.joined(values, MIGRATION)) is None:
         return None, ForwarderReport()
     try:
         migration = _migration(journal, signer)
@@ -98,7 +100,7 @@ def read(admin: ManagementClient, signer: Signer) -> tuple[Migration | None, For
         fix = f"Use the release that wrote it, or remove it:  {remove}"
         raise BrokerUnavailable(f"{problem}. {fix}") from error
     try:
-        return migration, _report(values.get(MIGRATION_REPORT) or {}, migration.user)
+        return migration, _report(large_parameters.joined(values, MIGRATION_REPORT) or {}, migration.user)
     except (AttributeError, KeyError, OverflowError, TypeError, ValueError):
         return migration, ForwarderReport()  # The forwarder will write a new report.
 
@@ -129,7 +131,17 @@ def write_report(admin: ManagementClient, report: ForwarderReport) -> None:
 
 def remove(admin: ManagementClient) -> None:
     """Delete the report and the journal, if they exist."""
-    for name in (MIGRATION_REPORT, MIGRATION):
+    names = (MIGRATION_REPORT, MIGRATION)
+    parts = [part for part in _parameters(admin) for name in names if large_parameters.is_part(part, of=name)]
+    _delete(admin, [*names, *parts])
+
+
+def _parameters(admin: ManagementClient) -> large_parameters.Parameters:
+    return large_parameters.by_name(admin.rows("/api/global-parameters"))
+
+
+def _delete(admin: ManagementClient, names: Sequence[str]) -> None:
+    for name in names:
         try:
             admin.send("DELETE", api_path("global-parameters", name))
         except StatusError as error:
@@ -204,4 +216,10 @@ def _counts(vhosts: Sequence[Mapping[str, Any]]) -> dict[str, dict[str, int]]:
 def _put(admin: ManagementClient, name: str, value: Mapping[str, Any]) -> None:
     """Set a global parameter, with the present time added so that `status` can show a silent forwarder."""
     stamped = {**value, "at": int(datetime.now(UTC).timestamp())}
-    admin.send("PUT", api_path("global-parameters", name), {"name": name, "value": stamped})
+    present = _parameters(admin)
+    # An oversized journal is an earlier release's. Its forwarder may take over again, and needs the report's counts.
+    stays_whole = name == MIGRATION_REPORT and not large_parameters.fits(present.get(MIGRATION))
+    update = large_parameters.update(present, name, stamped, () if stays_whole else _BULKY_FIELDS[name])
+    for parameter, content in update.values.items():
+        admin.send("PUT", api_path("global-parameters", parameter), {"name": parameter, "value": content})
+    _delete(admin, update.obsolete)

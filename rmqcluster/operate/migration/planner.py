@@ -18,6 +18,7 @@ from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.policy_resolver import policy_rule
 from rmqcluster.broker.definitions.reading import BUILT_IN, lacking_plugin
 from rmqcluster.broker.definitions.translation import OLDEST
+from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.helpers import MIGRATION_ACCOUNT
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.core.versions import is_older
@@ -46,6 +47,7 @@ SECTIONS = (
 # Global parameters that describe the source itself, and plugins that no client needs. Neither is worth a note.
 _OWN_PARAMETERS = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value")
 _NO_CLIENT_NEEDS = ("rabbitmq_management", "rabbitmq_web_dispatch", "rabbitmq_prometheus", "rabbitmq_peer_discovery")
+_KEEP_CLASSIC = f"mark some as classic on purpose (the global parameter {on_purpose.PARAMETER})"
 
 
 def decide(
@@ -352,6 +354,8 @@ class _Planner:
             return
         yield from limits.pattern_refusals(additions, cluster.version)
         yield from limits.cluster_refusals(cluster, len(additions["queues"]))
+        quorum_count = sum(row["arguments"][TYPE] == QUORUM for row in additions["queues"])
+        yield from conversion_planner.memory_refusals(cluster, quorum_count, _KEEP_CLASSIC)
         newly_forwarded = (queue for queue in queues if queue.route and queue.vhost not in self._under_way)
         needed_bytes = sum((queue.bytes or 0) + (queue.messages or 0) * PROPERTIES_BYTES for queue in newly_forwarded)
         if additions["queues"] or needed_bytes:

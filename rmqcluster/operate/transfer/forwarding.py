@@ -9,6 +9,7 @@ limit, messages go one by one until a batch is safe, and a single message that t
 unacknowledged instead of being returned (`holding.py`).
 """
 
+import heapq
 import math
 import time
 from collections import Counter
@@ -132,6 +133,8 @@ class Forwarder(Mover):
         self._consumers: dict[str, int | None] = {}
         self._full_at: dict[str, int] = {}  # the length at which the target has refused each queue's message
         self._due_at: dict[str, float] = {}  # when each queue is to be served next
+        self._routes: Mapping[str, ForwardedQueue] = {}  # those of the last step
+        self._schedule: list[tuple[float, int, str]] = []  # a heap of each route's due time, position and name
         self._busy_at: dict[str, float] = {}  # when each was last forwarded
         self._seen_at: dict[str, float] = {}  # when each last had messages at the source
         self._pinged_at = -math.inf
@@ -146,17 +149,18 @@ class Forwarder(Mover):
         """Serve the queue that has been due for longest, if any, and return the seconds to wait before the next
         step.
 
-        `routes` has the queues to forward, by name. A failure of one queue is recorded in `troubles`. One of a whole
-        connection is raised, as by `Mover`.
+        `routes` has the queues to forward, by name; pass a new mapping when they change. A failure of one queue is
+        recorded in `troubles`. One of a whole connection is raised, as by `Mover`.
         """
         if time.monotonic() > self._pinged_at + PING_SECONDS:
             self._ping()
             self.troubles = {name: reason for name, reason in self.troubles.items() if name in routes}
-        for name in routes.keys() - self._consumers.keys():
-            with suppress(TransferFailed):  # The failure is reported when that queue is served.
-                self._backlog(name)
-        name = min(routes, key=lambda name: self._due_at.get(name, 0.0), default="")
-        wait_seconds = self._due_at.get(name, 0.0) - time.monotonic() if routes else IDLE_SECONDS
+        if routes is not self._routes or len(routes) != len(self._schedule):
+            self._follow(routes)
+        if not routes:
+            return IDLE_SECONDS
+        due_at, position, name = self._schedule[0]
+        wait_seconds = due_at - time.monotonic()
         if wait_seconds > 0:
             return min(wait_seconds, IDLE_SECONDS)
         try:
@@ -169,7 +173,16 @@ class Forwarder(Mover):
             self.troubles[name] = str(error)
             pause = REFUSED_SECONDS if error.code in LASTING else FAILED_SECONDS
         self._due_at[name] = time.monotonic() + pause
+        heapq.heapreplace(self._schedule, (self._due_at[name], position, name))
         return 0.0
+
+    def _follow(self, routes: Mapping[str, ForwardedQueue]) -> None:
+        """Schedule these queues, and count the consumers of those that are new."""
+        for name in routes.keys() - self._consumers.keys():
+            with suppress(TransferFailed):  # The failure is reported when that queue is served.
+                self._backlog(name)
+        self._schedule = sorted((self._due_at.get(name, 0.0), position, name) for position, name in enumerate(routes))
+        self._routes = routes
 
     def _ping(self) -> None:
         """Take or renew the lock at the source, and check that the target still answers.

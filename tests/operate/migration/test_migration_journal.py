@@ -1,6 +1,8 @@
 """Whom a migration's journal can send a password or the forwarder to."""
 
 import json
+from dataclasses import replace
+from hashlib import sha256
 from types import SimpleNamespace as Seen
 
 import pytest
@@ -29,8 +31,11 @@ class Parameters(dict):
     def rows(self, _):
         return [{"name": name, "value": value} for name, value in self.items()]
 
-    def send(self, _, path, document):
-        self[document["name"]] = json.loads(json.dumps(document["value"]))
+    def send(self, method, path, document=None):
+        if method == "DELETE":
+            self.pop(path.rpartition("/")[2], None)
+        else:
+            self[document["name"]] = json.loads(json.dumps(document["value"]))
 
 
 @pytest.fixture
@@ -189,3 +194,18 @@ def test_the_forwarder_gets_the_journals_key_and_after_a_rotation_the_next(super
     assert [child.secrets for child in supervisor.children] == [
         {"MQ_ADMIN_USER": "admin", "MQ_ADMIN_PASS": "p", "JOURNAL_KEYS": signer.keys[0].value} for signer in signers
     ]
+
+
+def test_the_journal_and_report_of_many_queues_fit_into_parameters_and_leave_nothing_behind(stored):
+    names = [sha256(b"%d" % number).hexdigest() for number in range(3000)]
+    migration = replace(BEGUN, vhosts={"shop": dict.fromkeys(names, ROUTES["shop"]["work"])})
+    report = journal.ForwarderReport(BEGUN.user, ["shop"], {"shop": dict.fromkeys(names, 7)}, [])
+    journal.write(stored, migration, SIGNER)
+    journal.write_report(stored, report)
+
+    assert max(len(json.dumps(value)) for value in stored.values()) < 128 * 1024
+    assert journal.read(stored, SIGNER) == (migration, report)
+    assert (stored[MIGRATION]["names"], stored[MIGRATION_REPORT]["total"]) == (["shop"], 21_000), "status reads these"
+    assert "vhosts" not in stored[MIGRATION], "an earlier release must not take it for a finished migration"
+    journal.remove(stored)
+    assert stored == {}
