@@ -19,7 +19,8 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.broker.admin import inside_api
 from rmqcluster.broker.admin.admin_api import as_administrator, explained
-from rmqcluster.broker.admin.logins import Logins, get_with
+from rmqcluster.broker.admin.listings import get_listing
+from rmqcluster.broker.admin.logins import Logins
 from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
 from rmqcluster.broker.http import LISTING_BYTES_MAX, LOOPBACK, ApiClosed, ManagementClient, as_rows
 from rmqcluster.broker.node.remote import Remote
@@ -81,7 +82,7 @@ def read_api(session: Session, nodes: Iterable[str], logins: Logins, path: str, 
     def read(node: str) -> object:
         client = ManagementClient(session.brokers[node], tls=tls, seconds=seconds, bytes_max=LISTING_BYTES_MAX)
         try:
-            return get_with(logins, client, path)
+            return get_listing(logins, client, path)
         except ApiClosed as closed:
             return evaluate_instead(session, node, closed, inside_api.reading(path, seconds), seconds)
 

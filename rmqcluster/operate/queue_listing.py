@@ -3,6 +3,7 @@
 from contextlib import suppress
 from dataclasses import dataclass
 
+from rmqcluster.broker.admin.listings import TOTAL_PATH
 from rmqcluster.broker.admin.logins import Logins, administrator_logins
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.queues import on_purpose
@@ -12,7 +13,6 @@ from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.session import Session
 
 READ_SECONDS = 10.0
-TOTAL_PATH = "/api/overview?disable_stats=true&columns=object_totals.queues"
 PARAMETERS_PATH = "/api/global-parameters"
 
 

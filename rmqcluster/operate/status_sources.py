@@ -43,7 +43,7 @@ from rmqcluster.supervisor.api.document import FROM_MONITOR
 from rmqcluster.supervisor.api.task_health import as_deployed, read_task_health
 
 ANSWER_SECONDS = 2.0
-ANSWER_BYTES_MAX = 1024 * 1024
+ANSWER_BYTES_MAX = 16 * 1024 * 1024
 ADDRESSES_MAX = 16  # how many supervisors or brokers are asked at once; no further round begins after this many
 T = TypeVar("T")
 SCHEDULER_SECONDS = ANSWER_SECONDS  # an alias that earlier releases offered

@@ -25,6 +25,7 @@ from rmqcluster.errors import BrokerRefused, BrokerUnavailable
 
 OWN_VIEW_SECONDS = 20.0
 VIEW_SECONDS = 6.0  # for a peer's view; shorter, because other requests wait behind it
+ANSWER_BYTES_MAX = 16 * 1024 * 1024  # The largest answer is the list of queues for the page.
 READ_SECONDS = 2.0
 _COMMAND_PAUSE_SECONDS = 5.0  # how long a command's answer is reused, since each command starts a process
 _NAME_CHARACTERS_MAX = 255
@@ -135,7 +136,8 @@ class ManagementApi:
         """
 
         def ask(password: Secret) -> object:
-            return ManagementClient(address, MONITOR_USER, password, self._tls, seconds).get(path, also_accept)
+            client = ManagementClient(address, MONITOR_USER, password, self._tls, seconds, ANSWER_BYTES_MAX)
+            return client.get(path, also_accept)
 
         try:
             return ask(self._password)

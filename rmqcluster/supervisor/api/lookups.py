@@ -5,10 +5,12 @@ These are `/queues`, `/peers` (the instances of applications on the client libra
 therefore burden neither the broker, the scheduler nor the other routes.
 """
 
+import math
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
-from threading import Lock
+from http import HTTPStatus
+from threading import Lock, Thread
 
 from rmqcluster.cluster.core import bus_peers
 from rmqcluster.cluster.status.format import shown
@@ -18,6 +20,9 @@ from rmqcluster.supervisor.api.answers import Answer, as_json, not_now
 
 READ_SECONDS = 3.0  # a query's timeout, which is below the time limit of the HTTP connection that waits for it
 KEPT_SECONDS = 2.0  # how long an answer is cached
+QUEUES_SECONDS = 120.0  # the timeout for the list of queues, which is read in the background
+KEPT_FACTOR = 5  # That list is cached this many times as long as it took, so that an open page keeps no broker busy.
+KEPT_SECONDS_MAX = 30.0
 UPTIMES = "/api/nodes?columns=name,running,uptime"  # a path of the management API
 # A function that fetches a JSON document, given its path and a timeout in seconds. It raises BrokerUnavailable.
 Ask = Callable[[str, float], object]
@@ -28,12 +33,13 @@ def lookups(
 ) -> dict[str, Callable[[], Answer]]:
     """Create the handlers, and return them by path. Each answers with its JSON document, or with 503 and the reason."""
     readers: dict[str, Callable[[], object]] = {
-        "queues": lambda: _queues(broker(PATH, READ_SECONDS)),
         "peers": lambda: [asdict(peer) for peer in bus_peers.peers_of(broker(bus_peers.PATH, READ_SECONDS))],
         "uptimes": lambda: _uptimes(broker(UPTIMES, READ_SECONDS)),
         "tasks": _TaskCounts(scheduler).read,
     }
-    return {f"/{name}": _Lookup(name, read, monotonic).answer for name, read in readers.items()}
+    queues = _SlowLookup("queues", lambda: _queues(broker(PATH, QUEUES_SECONDS)), monotonic)
+    handlers = {f"/{name}": _Lookup(name, read, monotonic).answer for name, read in readers.items()}
+    return {"/queues": queues.answer, **handlers}
 
 
 def only_when_ready(broker: Ask, is_ready: Callable[[], bool]) -> Ask:
@@ -79,6 +85,39 @@ class _Lookup:
             return as_json(self._read())
         except BrokerUnavailable as error:
             return not_now(f"the {self._name} are unknown: {shown(str(error))}. Ask another member")
+
+
+class _SlowLookup(_Lookup):
+    """A lookup whose query may outlast the request that began it. A later request then gets the answer."""
+
+    _kept_seconds = KEPT_SECONDS
+
+    def answer(self) -> Answer:
+        """Return a fresh answer if one comes in time, or else the previous one while it is recent, or else 503."""
+        if self._age() >= self._kept_seconds and self._asking.acquire(blocking=False):
+            query = Thread(target=self._refresh, name=self._name, daemon=True)
+            try:
+                query.start()
+            except RuntimeError:  # no thread is available
+                self._asking.release()
+                raise
+            query.join(READ_SECONDS)
+        if self._found is not None and self._age() < 2 * self._kept_seconds:
+            return self._found[1]
+        return not_now(f"the {self._name} are still being read from this member's broker")
+
+    def _age(self) -> float:
+        return math.inf if self._found is None else self._monotonic() - self._found[0]
+
+    def _refresh(self) -> None:
+        began_at = self._monotonic()
+        try:
+            answer = self._ask()
+            seconds = self._monotonic() - began_at if answer.status == HTTPStatus.OK else 0.0
+            self._kept_seconds = min(max(KEPT_SECONDS, KEPT_FACTOR * seconds), KEPT_SECONDS_MAX)
+            self._found = (self._monotonic(), answer)
+        finally:
+            self._asking.release()
 
 
 class _TaskCounts:

@@ -7,11 +7,12 @@ from collections.abc import Callable
 
 import pytest
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.cluster.core.bus_peers import ARGUMENT
 from rmqcluster.cluster.status.queue_problems import PATH, Problem
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.supervisor.api.answers import Answer
-from rmqcluster.supervisor.api.lookups import KEPT_SECONDS, READ_SECONDS, lookups, only_when_ready
+from rmqcluster.supervisor.api.lookups import KEPT_SECONDS, QUEUES_SECONDS, lookups, only_when_ready
 from tests.support.common import PATIENCE_SECONDS
 
 ALL = ["rabbit@a", "rabbit@b", "rabbit@c"]
@@ -26,6 +27,11 @@ ROWS = [
 ]
 
 
+@pytest.fixture(autouse=True)
+def patient_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rmqcluster.supervisor.api.lookups.READ_SECONDS", PATIENCE_SECONDS)
+
+
 def count(ask: Callable[[str, float], object], now: Callable[[], float] = lambda: 0.0) -> Callable[[], Answer]:
     return lookups(ask, None, now)["/queues"]
 
@@ -36,7 +42,7 @@ def test_queues_are_listed_by_problem() -> None:
     found = json.loads(count(lambda *question: asked.append(question) or ROWS)().body)
     names = {kind: [row["name"] for row in found[kind]] for kind in Problem}
 
-    assert asked == [(PATH, READ_SECONDS)]
+    assert asked == [(PATH, QUEUES_SECONDS)]
     assert found["queues"] == 5
     assert names == {
         "leaderless": ["lost"],
@@ -72,6 +78,25 @@ def test_the_broker_is_asked_by_one_at_a_time() -> None:
     now += KEPT_SECONDS
     assert counting().status == 200
     assert len(asked) == 2
+
+
+def test_a_slow_list_reaches_a_later_request_and_is_kept_longer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rmqcluster.supervisor.api.lookups.READ_SECONDS", 0)
+    now = 0.0
+    may_end = threading.Event()
+
+    def ask(path: str, seconds: float) -> object:
+        nonlocal now
+        assert may_end.wait(PATIENCE_SECONDS)
+        now += 5
+        return ROWS
+
+    counting = count(ask, lambda: now)
+    assert counting().status == 503
+    may_end.set()
+    assert Retry(PATIENCE_SECONDS, 0.01).until(lambda: counting().status == 200)
+    now += 20
+    assert (counting().status, now) == (200, 25)
 
 
 def test_a_broker_that_does_not_answer_is_not_asked_again_at_once() -> None:
