@@ -142,6 +142,7 @@ class Relocation:
         planned = Steps()
         previous = Steps()
         changed_at = self._monotonic()
+        moving_at = changed_at  # when a copy last advanced, or none was awaited
 
         def act(steps: Steps | None) -> None:
             nonlocal previous, changed_at
@@ -150,17 +151,22 @@ class Relocation:
                 previous = steps
                 changed_at = self._monotonic()
             elif self._monotonic() - changed_at >= STALL_SECONDS:
-                raise CommandFailed(f"the replicas of {listed(steps.labels)} do not move: see rmqcluster queues")
+                raise _not_moving(steps.labels)
             self._replicas.take(steps)
 
         def remaining_steps() -> Steps | None:
-            nonlocal planned, changed_at
+            nonlocal planned, changed_at, moving_at
             asked_at = self._monotonic()
             report = self._replicas.queues(with_disks=True)
             if reason := placement.why_not_move(report, report.drained - {self._node}):
                 raise CommandFailed(reason)
             planned = plan(report)
             changed_at = max(changed_at, report.copied_at)
+            # Under load the plan changes all the time, which must not hide a copy that hangs.
+            awaited = tuple(queue.label for queue in planned.waiting if queue.stuck or queue.incomplete)
+            moving_at = max(moving_at, report.copied_at) if awaited else asked_at
+            if asked_at - moving_at >= STALL_SECONDS:
+                raise _not_moving(awaited)
             if show is not None:
                 show(copies.with_planned(report, (*planned.add, *planned.add_later)), asked_at)
             return planned if planned.labels else None
@@ -183,6 +189,10 @@ class Relocation:
 
     def _within(self, seconds: float) -> Retry:
         return Retry(seconds, _POLL_SECONDS, sleep=self._sleep, monotonic=self._monotonic)
+
+
+def _not_moving(labels: tuple[str, ...]) -> CommandFailed:
+    return CommandFailed(f"the replicas of {listed(labels)} do not move: see rmqcluster queues")
 
 
 def _progress(steps: Steps) -> object:

@@ -117,8 +117,16 @@ def test_a_stopped_member_is_forgotten_only_if_nothing_came_to_it(monkeypatch, l
 
 
 def test_a_copy_that_advances_at_one_position_is_waited_for_and_shown():
-    broker = Broker(lambda now: replace(report(LAGGING), copied_at=now))
+    broker = Broker(lambda now: replace(report(replace(LAGGING, incomplete=frozenset({B}))), copied_at=now))
     shown_at = []
 
     assert broker.relocation.evacuate(ALL - {C}, lambda _, asked_at: shown_at.append(asked_at)) is False
     assert shown_at[-1] >= RELOCATE_SECONDS
+
+
+def test_the_lag_of_a_busy_replica_does_not_hide_a_copy_that_hangs():
+    hanging = replace(LAGGING, incomplete=frozenset({B}))
+    broker = Broker(lambda now: report(replace(hanging, behind=frozenset({(B, 5), (C, int(now))}))))
+
+    with pytest.raises(CommandFailed, match="/fog tasks do not move"):
+        broker.relocation.evacuate(ALL - {C})
