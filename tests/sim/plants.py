@@ -298,9 +298,7 @@ NO_MARKER_CHECK = Plant("marker not checked", without(MEMBER_RULES, 260, 270, 31
 NO_OBSTACLE = Plant("obstacle skipped", monitor_rules=replacing_at_once(MONITOR_RULES), runner=BlindRunner)
 BLIND_FORGET = Plant("forget without a look", runner=BlindRunner)
 NO_RECORD = Plant("operation record ignored", store=PrivateRecordStore)
-NO_PAST = Plant(
-    "older copy believed", without(MEMBER_RULES, 628), without(MONITOR_RULES, 704, 741), store=TrustingStore
-)
+NO_PAST = Plant("older copy believed", without(MEMBER_RULES, 628), without(MONITOR_RULES, 741), store=TrustingStore)
 NO_TARGET = Plant("target ignored", missing=to_default)
 NOT_FORGOTTEN = Plant(
     "replaced without a forget",
