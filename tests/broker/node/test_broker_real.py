@@ -14,9 +14,10 @@ import pytest
 
 from rmqcluster.base.config.settings import Account, Rights, Secret
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
-from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.admin.provision import Provisioner, read_live
 from rmqcluster.broker.conf import limits
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
+from rmqcluster.broker.definitions import large_parameters, live
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.reading import load
 from rmqcluster.broker.http import ManagementClient
@@ -134,6 +135,26 @@ def test_provisioning() -> None:
         )
         assert not [line for line in rig.lines if "canary" in line]
         remove_leftovers(rig)
+        split_record(rig)
+
+
+def split_record(rig: Rig) -> None:
+    """A record in parts reads back the same, changes the checksum, and leaves no part behind once it is whole again."""
+    provisioner(rig, ADMIN).provision("c1")
+    whole = read_live(rig.ctl)
+    checksum = rig.ctl.read_json(live.CHECKSUM)
+    assert rig.ctl.read_json(live.CHECKSUM) == checksum
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(large_parameters, "BYTES_MAX", 2000)
+        provisioner(rig, ADMIN).provision("c1")
+    split = read_live(rig.ctl)
+
+    assert "rmqcluster_part_a0" in split.global_parameters
+    assert split.parameter("rmqcluster") == whole.parameter("rmqcluster")
+    assert rig.ctl.read_json(live.CHECKSUM) != checksum
+    assert provisioner(rig, ADMIN).queues().leftovers == ("queue /fog log", "queue /fog tasks.full")
+    provisioner(rig, ADMIN).provision("c2")
+    assert read_live(rig.ctl).global_parameters.keys() == whole.global_parameters.keys()
 
 
 def remove_leftovers(rig: Rig) -> None:
