@@ -3,6 +3,7 @@
 import json
 from contextlib import closing
 
+import pika
 import pytest
 
 from rmqcluster.base.timed_http import login
@@ -105,7 +106,8 @@ def test_members_with_different_files_agree_and_queues_are_converted():
         with demo.connection(1) as connection:
             channel = connection.channel()
             channel.confirm_delivery()
-            channel.basic_publish("", "orders", b"kept")
+            # The classic queue may be on the member that is killed next.
+            channel.basic_publish("", "orders", b"kept", pika.BasicProperties(delivery_mode=2))
 
         demo.run("demo", "kill", "2")
         demo.run(*UP)  # it starts with the new file
