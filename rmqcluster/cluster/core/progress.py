@@ -19,6 +19,9 @@ WINDOW_SECONDS = 600.0  # an estimate uses the average rate over this long
 STEP_SECONDS = 10  # times that keep changing are rounded to this, because each change of an announcement is a write
 ESTIMATE_SECONDS_MAX = 30 * 86400
 _ADVANCES_NEEDED = 2  # a single advance may be a burst
+# Work starts slowly, so there is no estimate until it was followed for this long, or this share of it is done.
+_EARLY_SECONDS = 30.0
+_EARLY_SHARE = 0.02
 _SETBACK_FACTOR = 1.2  # if the remaining work jumps by this factor, earlier samples are about other work
 
 
@@ -77,6 +80,8 @@ class Estimator:
         first_at, first_remaining = self.samples[0]
         last_at, remaining = self.samples[-1]
         if not 0 < remaining < first_remaining:
+            return None
+        if last_at - first_at < _EARLY_SECONDS and first_remaining - remaining < _EARLY_SHARE * first_remaining:
             return None
         seconds = remaining * (last_at - first_at) / (first_remaining - remaining)
         return STEP_SECONDS * math.ceil(seconds / STEP_SECONDS) if seconds <= ESTIMATE_SECONDS_MAX else None

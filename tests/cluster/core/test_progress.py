@@ -86,3 +86,13 @@ def test_an_inspection_from_an_earlier_lease_is_ignored():
     tracker = CopyTracker(since=100)
     tracker.follow(QueueReport(copies={"rabbit@c": CopyProgress(1, 2)}), 50)
     assert tracker.progress(101) == ()
+
+
+def test_the_first_seconds_of_a_long_copy_give_no_estimate():
+    """The first sample is from before the copy began, so its rate seems half of what it is."""
+    tracker = CopyTracker()
+    estimates = []
+    for now, mebibytes in ((1, 0), (7, 5), (11, 21), (31, 101)):
+        tracker.follow(QueueReport(copies={"rabbit@c": CopyProgress(mebibytes * 2**20, SIZE)}, copied_at=now), now)
+        estimates.append(tracker.progress(now)[0].seconds_left)
+    assert estimates == [None, None, None, 1190]
