@@ -18,7 +18,7 @@ class Retry:
     The exception types in `errors` are retried, after pauses that grow, and the last such error is raised at the
     deadline. Any other exception is raised at once.
 
-    `has_advanced` is asked after each attempt. Whenever it returns True, the `seconds` begin anew.
+    `has_advanced` is asked after each attempt. Whenever it returns True, the `seconds` begin again.
     """
 
     seconds: float

@@ -1,7 +1,7 @@
 """Rules for a broker that stops, usually because its supervisor was asked to stop.
 
 If it can, the member first moves its queue leaders away, as an operation. It then shuts its broker down cleanly. The
-broker is killed near the end of the *stop budget*, `Policy.stop_seconds`. That budget begins anew whenever the shutdown
+broker is killed near the end of the *stop budget*, `Policy.stop_seconds`. That budget restarts whenever the shutdown
 makes progress, so a large broker gets all the time that its platform allows, up to `STOP_SECONDS_MAX`.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
