@@ -54,14 +54,15 @@ def _run(share: float, say: Say, *, is_ours: bool, rate: str = "") -> Healing:
     say(f"{'rmqcluster' if is_ours else 'RabbitMQ alone'} with {share:.1%} of the backlog")
     with filled(share, is_ours=is_ours) as cluster, cluster.network.slowed(rate) if rate else nullcontext():
         healing = heal(cluster, backlogs(share), say)
-    say(f"healed after {healing.seconds:.0f} s: {', '.join(_harm(healing))}")
+    say(f"ended after {healing.seconds:.0f} s: {', '.join(_harm(healing))}")
     return healing
 
 
 def _time_row(what: str, ours: Healing, alone: Healing) -> Row:
     ratio = ours.seconds / alone.seconds
-    by_hand = f"by hand: {alone.seconds:.0f} s"
-    return Row(what, f"{ours.seconds:.0f} s", by_hand, f"{ratio:.2f}", f"≤ {TIME_RATIO_MAX:g}", ratio <= TIME_RATIO_MAX)
+    by_hand = f"by hand: {'' if alone.is_finished else 'unfinished after '}{alone.seconds:.0f} s"
+    shown = f"{'' if alone.is_finished else 'below '}{ratio:.2f}"
+    return Row(what, f"{ours.seconds:.0f} s", by_hand, shown, f"≤ {TIME_RATIO_MAX:g}", ratio <= TIME_RATIO_MAX)
 
 
 def _harm(healing: Healing) -> tuple[str, str, str]:

@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 from bench.hostloss import OURS
@@ -74,9 +75,9 @@ class LimitedCluster(NetCluster):  # type: ignore[misc]
         return sum(self._counter(number, "memory.oom_control", "oom_kill") for number in self.numbers)
 
     def alarms(self) -> int:
-        """Count the alarms that the brokers have logged."""
+        """Count the alarms so far. Each running broker logs those of all members."""
         logs = (self.demo.log_file(number).read_bytes() for number in self.numbers)
-        return sum(log.count(b"resource limit alarm set") for log in logs)
+        return max(int(log.count(b"resource limit alarm set")) for log in logs)
 
     def evaluate(self, number: int, expression: str) -> object:
         """Return the answer to an expression of `json_call`, or None if the broker gave none."""
@@ -111,6 +112,9 @@ class LimitedCluster(NetCluster):  # type: ignore[misc]
 class LimitedBrokersAlone(LimitedCluster, BrokersAlone):
     """RabbitMQ alone, which is told its memory limit, as its documentation advises for containers."""
 
+    def environment(self, number: int) -> dict[str, str]:
+        return {**super().environment(number), "RABBITMQ_USE_LONGNAME": "true"}
+
     def _configuration(self, number: int) -> str:
         return super()._configuration(number) + f"total_memory_available_override_value = {LIMIT_BYTES}\n"
 
@@ -125,7 +129,9 @@ def filled(share: float, *, is_ours: bool) -> Iterator[LimitedCluster]:
         yield cluster
 
 
+@cache
 def _own_cgroup() -> Path:
+    """Return the cgroup in which this process began. It is in another one while it starts a member."""
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, controllers, path = line.split(":", 2)
         if "memory" in controllers.split(","):

@@ -23,6 +23,7 @@ BETWEEN_SECONDS = 0.1
 POLL_SECONDS = 2.0
 SAY_SECONDS = 20.0
 LIMIT_SECONDS = 3600.0
+BY_HAND_SECONDS_MAX = 600.0  # RabbitMQ alone may be killed again and again.
 BLOCKED_SECONDS = 60  # A blocked publisher then connects again, so that it notices the end of a run.
 
 
@@ -31,6 +32,7 @@ class Healing:
     """The figures of one healing. Times count from the start of the wiped member."""
 
     seconds: float = 0.0
+    is_finished: bool = True
     alarms: int = 0
     kills: int = 0
     pause_seconds: float = 0.0  # the longest time between two confirms of a publisher
@@ -65,6 +67,9 @@ def heal(cluster: LimitedCluster, backlogs: Sequence[Backlog], say: Say) -> Heal
                 raise TooSlow("the healing of the deep cluster")
             if is_ours:
                 is_healthy = _read_status(cluster, healing)
+            elif lacking and healing.seconds > BY_HAND_SECONDS_MAX:
+                healing.is_finished = False
+                break
             else:
                 _start_if_killed(cluster)
             if healing.seconds - said_at >= SAY_SECONDS:
