@@ -81,8 +81,9 @@ class Connection:
         backlog: Callable[[], int] = lambda: 0,
         *,
         may_leave_early: bool = False,
+        start: bool = True,
     ) -> None:
-        """Start the thread, which begins to connect.
+        """Prepare the connection, and `start` it unless the owner has to store it first.
 
         `backlog` returns the number of messages that the owner has yet to send and that have no future. With
         `may_leave_early`, the connection leaves a silent server without waiting for the whole grace period.
@@ -110,6 +111,11 @@ class Connection:
         self._ticked_at = time.monotonic()
         self._stalled_at = self._blocked_at = self._flushed_at = -math.inf
         self._thread = threading.Thread(target=self._run, name=f"rmqcluster {name}", daemon=True)
+        if start:
+            self.start()
+
+    def start(self) -> None:
+        """Start the thread, which begins to connect. It may call the owner before this returns."""
         self._thread.start()
         lifecycle.connections.add(self)
         lifecycle.on_fork(self._disown)

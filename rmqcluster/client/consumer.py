@@ -104,7 +104,8 @@ class Consumer:
         self._closed = False
         servers = servers or configured()
         self._dead_letters = DeadLetterWriter(servers)
-        self._connection = Connection(servers, self, name)
+        self._connection = Connection(servers, self, name, start=False)
+        self._connection.start()
 
     @property
     def server(self) -> Server | None:

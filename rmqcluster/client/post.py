@@ -69,7 +69,8 @@ class Post:
         self._last_tag = self._acked_tag = 0
         self._closed = False
         self._must_leave = False  # whether the next tick has to drop the connection
-        self.connection = Connection(settings.servers, self, f"bus {me.name}", lambda: len(self._waiting))
+        self.connection = Connection(settings.servers, self, f"bus {me.name}", lambda: len(self._waiting), start=False)
+        self.connection.start()
 
     @property
     def is_listening(self) -> bool:

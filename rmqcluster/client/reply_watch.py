@@ -155,7 +155,8 @@ class _ConnectedWitness:
         self._channel: Channel | None = None
         self._questions: list[tuple[str, Future[bool | None]]] = []  # at most one, which is yet to be sent
         self._answer: Future[bool | None] | None = None  # for the question that has been sent
-        self._connection = Connection(servers, self, name)
+        self._connection = Connection(servers, self, name, start=False)
+        self._connection.start()
 
     def knows(self, address: str) -> bool | None:
         """Ask the broker whether the address exists. Without an answer in time, count a break and return None."""

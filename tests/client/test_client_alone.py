@@ -15,6 +15,7 @@ import pika
 import pytest
 
 from rmqcluster.client import (
+    Bus,
     BusSettings,
     Closed,
     Consumer,
@@ -31,6 +32,8 @@ from rmqcluster.client import (
 )
 from rmqcluster.client import publisher as publishing
 from rmqcluster.client import slices as slicing
+from rmqcluster.client.connection import Connection
+from rmqcluster.client.reply_watch import _ConnectedWitness
 from rmqcluster.errors import ConfigurationError
 from tests.support.certificates import Authority
 from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, stop_clock, wait_until
@@ -239,3 +242,28 @@ def test_a_federation_refuses_a_name_for_several_brokers() -> None:
     """Jobs on all but one of them would never be read."""
     with pytest.raises(ConfigurationError, match="list each"):
         Federation(Servers([Server("rabbitmq", every=True)]))
+
+
+@pytest.mark.parametrize("servers", ["closed"], indirect=True)
+@pytest.mark.parametrize(
+    "create",
+    [
+        lambda servers: Consumer("q", servers),
+        lambda servers: Bus("shop", settings=BusSettings(servers)),
+        lambda servers: _ConnectedWitness(servers, "witness"),
+    ],
+    ids=["consumer", "bus", "witness"],
+)
+def test_an_owner_has_its_connection_before_that_can_call_it(servers, create, monkeypatch):
+    start = threading.Thread.start
+    is_stored = []
+
+    def checked_start(thread):
+        connection = getattr(thread._target, "__self__", None)
+        if isinstance(connection, Connection) and connection._servers is servers:
+            is_stored.append(connection in vars(connection._owner).values())
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", checked_start)
+    with closing(create(servers)):
+        assert is_stored == [True]

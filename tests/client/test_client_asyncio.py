@@ -76,7 +76,8 @@ class FakeConnection:
     is_inherited = is_blocked = False
     is_fresh, server, delayed_at = True, SERVERS.listed[0], 0.0
 
-    def __init__(self, servers, owner, name, *, may_leave_early=False):
+    def __init__(self, servers, owner, name, *, may_leave_early=False, start=True):
+        self.start = Mock()
         self.leaves_early = may_leave_early
         self.owner, self.channel, self.tags, self.answered = owner, Mock(), count(1), 0
         self.wake = self.check_process = lambda: None
