@@ -36,6 +36,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (4300675, ("n4#", "[444]")),
         (4300822, ("n1#", "[467]")),
         (4400171, ("n1#1", "ends prepare_stop")),
+        (5000063, ("n1#", "load tables")),
     ],
     ids=[
         "a joiner restarts with the data of an abandoned founding",
@@ -50,6 +51,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a fourth member waits for one that is held",
         "the only volume that is left has lost its data",
         "a supervisor is frozen past the deadline of its stop",
+        "the power fails before any member has seen a joiner",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

@@ -91,10 +91,11 @@ def missed_by(o: Observation) -> Missed:
 
 
 def missed_with_joiners(o: Observation) -> Missed:
-    """Return `missed_by`, with entries for the members that this one saw join but that never finished a boot.
+    """Return `missed_by`, with entries for the joiners that never finished a boot.
 
     Such a joiner's disk records nothing, which must not keep a majority waiting, so it counts as having missed nobody.
-    Its tables may be incomplete, so it also counts as missed by this member, and never loads them first.
+    Its tables may be incomplete, so it also counts as missed by this member, and never loads them first. If this member
+    did not see it join, it counts as having missed itself, which leaves it out of the majority.
     """
     missed = missed_by(o)
     recorded_members = o.disk.marker.members if o.disk.marker is not None else ()
@@ -103,10 +104,11 @@ def missed_with_joiners(o: Observation) -> Missed:
     joiners = {
         node
         for node, peer in evidence.others(o).items()
-        if node in recorded_members and peer.disk is DiskKind.UNCOMMITTED and peer.cluster_id == o.disk.cluster_id
+        if peer.disk is DiskKind.UNCOMMITTED and peer.cluster_id == o.disk.cluster_id
         if not peer.listed and is_current(o, node)
     }
-    return {**missed, **dict.fromkeys(joiners, frozenset[str]()), o.me: own_missed | joiners}
+    missed_by_joiners = {node: frozenset({node}.difference(recorded_members)) for node in joiners}
+    return {**missed, **missed_by_joiners, o.me: own_missed | joiners}
 
 
 def _could_resume(facts: TableFacts, me: str) -> bool:
@@ -137,7 +139,8 @@ def why_not_load(facts: TableFacts, missed: Missed, me: str) -> str:
         return APART
     if not facts.waiting.get(me):
         return "no table waits"
-    if me not in present or len(present) <= len(facts.members) // 2:
+    counted = {node for node in present if node not in (missed.get(node) or ())}
+    if me not in present or len(counted) <= len(facts.members) // 2:
         return f"a majority of {', '.join(sorted(facts.members))} is needed"
     silent = sorted(node for node in present if facts.waiting.get(node) is None or missed.get(node) is None)
     if silent:

@@ -38,6 +38,14 @@ def test_of_two_that_died_at_once_one_loads() -> None:
     assert "rabbit@a loads" in why_not_load(facts(), C_MISSED, B)
 
 
+def test_a_joiner_that_nobody_saw_join_neither_blocks_nor_makes_a_majority() -> None:
+    missed: Missed = {A: frozenset({C}), B: frozenset({C}), C: frozenset({C})}
+    waiting = dict.fromkeys((A, B, C), 9)
+
+    assert why_not_load(facts(connected=frozenset({A, B, C}), waiting=waiting), missed, A) == ""
+    assert "a majority" in why_not_load(facts(connected=frozenset({A, C}), waiting=waiting), missed, A)
+
+
 def test_who_missed_the_other_loads() -> None:
     """B5: A was away while B and C served: the newer disk is B's."""
     missed: Missed = {A: frozenset(), B: frozenset({A})}

@@ -170,7 +170,7 @@ def test_609_a_member_outlives_a_joiner_that_never_finished_its_boot() -> None:
     assert asked(joiner) == {A: {B}, B: frozenset()}
     for unknown in ({"disk": DiskKind.DATA}, {"listed": ALL}, {"generation": 2}, {"cluster_id": "another"}):
         assert asked(replace(joiner, **unknown))[B] is None, unknown
-    assert asked(joiner, replace(marker, members=(A, C))) == {A: frozenset(), B: None}, "it joined after my end"
+    assert asked(joiner, replace(marker, members=(A, C))) == {A: {B}, B: {B}}, "it joined after my end"
     assert asked(joiner, replace(marker, missed=None)) == {A: None, B: None}
 
 
