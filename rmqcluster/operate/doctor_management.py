@@ -1,5 +1,9 @@
-"""The check of `doctor` for settings that close the management API to commands, or switch off its statistics."""
+"""The check of `doctor` for settings that close the management API to commands, and for statistics that do not work."""
 
+from functools import partial
+
+from rmqcluster.base.commands import Advice
+from rmqcluster.broker.admin import statistics
 from rmqcluster.broker.admin.logins import administrator_logins, get_with, monitor_logins
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.management_access import CONSEQUENCE
@@ -32,8 +36,9 @@ def management_api(session: Session, view: StoreView | None) -> list[Finding]:
         return []
     settings = session.settings
     client = ManagementClient(session.brokers[node], tls=management_endpoint(settings).tls, seconds=READ_SECONDS)
+    ask = partial(get_with, [*monitor_logins(settings), *administrator_logins(settings)], client)
     try:
-        overview = get_with([*monitor_logins(settings), *administrator_logins(settings)], client, OVERVIEW)
+        overview, has_statistics = statistics.read_despite_statistics(ask, OVERVIEW)
     except ApiClosed as error:
         return [Finding(ABOUT, Level.WARN, f"{error.setting} closes that of {node}. {CONSEQUENCE}", error.fix)]
     except BrokerUnavailable as error:
@@ -41,6 +46,10 @@ def management_api(session: Session, view: StoreView | None) -> list[Finding]:
             closed = f"{node} serves, but nothing listens at {client.address}. {CONSEQUENCE}"
             return [Finding(ABOUT, Level.WARN, f"{closed}, and so do `queues`, `backup` and `convert`", _PLUGIN_FIX)]
         return [Finding(ABOUT, Level.UNKNOWN, shown(str(error)))]
+    if not has_statistics:
+        problem = f"that of {node} answers, but its statistics did not within {READ_SECONDS:g} s"
+        fix = Advice("if that lasts, restart the statistics; clients do not notice:  ", statistics.RESTART)
+        return [Finding(ABOUT, Level.WARN, f"{problem}: `queues` shows no consumers, and the console hangs", fix)]
     if as_mapping(overview).get("disable_stats") is True:
         effect = "`queues` shows no counts, and `messages` cannot tell how far the brokers are from their alarms"
         return [Finding(ABOUT, Level.WARN, f"{node} keeps no statistics: {effect}", _STATISTICS_FIX)]

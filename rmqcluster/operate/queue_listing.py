@@ -1,10 +1,13 @@
 """Lists the queues for `queues`, in all virtual hosts that its account sees. No account's permissions are changed."""
 
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 from rmqcluster.broker.admin.listings import TOTAL_PATH
 from rmqcluster.broker.admin.logins import Logins, administrator_logins
+from rmqcluster.broker.admin.statistics import read_despite_statistics, without_statistics
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.status.queue_problems import PATH, Queue, queue_rows, queues_of
@@ -14,12 +17,17 @@ from rmqcluster.operate.session import Session
 
 READ_SECONDS = 10.0
 PARAMETERS_PATH = "/api/global-parameters"
+# RabbitMQ asks each queue for these counts, and 4.2 leaves out those that are down.
+COUNTS_PATH = without_statistics(
+    "/api/queues?enable_queue_totals=true&columns=vhost,name,messages_ready,messages_unacknowledged"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class QueueListing:
     queues: list[Queue]
     unseen: int  # how many more there are in virtual hosts that only an administrator sees
+    do_statistics_hang: bool = False  # then consumers and growth are unknown
 
 
 def list_queues(session: Session, view: StoreView | None) -> QueueListing:
@@ -29,12 +37,25 @@ def list_queues(session: Session, view: StoreView | None) -> QueueListing:
     permissions. The queues that it cannot see are only counted.
     """
     admin = administrator_logins(session.settings)
-    rows = list(queue_rows(ask_a_broker(session, view, PATH, READ_SECONDS, prefer=admin)))
+    ask = partial(ask_a_broker, session, view, seconds=READ_SECONDS, prefer=admin)
+    answer, has_statistics = read_despite_statistics(ask, PATH)
+    rows = list(queue_rows(answer))
+    if not has_statistics:
+        rows = _with_counts(rows, ask)
     parameters = _global_parameters(session, view, admin) if admin else None
     # Being able to read the global parameters is taken as proof that the administrator's login works.
     if parameters is None:
-        return QueueListing(queues_of(rows), max(0, _total(session, view) - len(rows)))
-    return QueueListing(queues_of(rows, parameters.get(on_purpose.PARAMETER)), 0)
+        return QueueListing(queues_of(rows), max(0, _total(session, view) - len(rows)), not has_statistics)
+    return QueueListing(queues_of(rows, parameters.get(on_purpose.PARAMETER)), 0, not has_statistics)
+
+
+def _with_counts(rows: list[Mapping[str, object]], ask: Callable[[str], object]) -> list[Mapping[str, object]]:
+    """Add the counts of messages that can be read without statistics."""
+    try:
+        counts = {(row["vhost"], row["name"]): row for row in queue_rows(ask(COUNTS_PATH))}
+    except BrokerUnavailable:
+        return rows
+    return [{**row, **counts.get((row["vhost"], row["name"]), {})} for row in rows]
 
 
 def _global_parameters(session: Session, view: StoreView | None, admin: Logins) -> dict[object, object] | None:

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
-from rmqcluster.broker.http import ManagementClient
+from rmqcluster.broker.http import ManagementClient, ReplyLost
 from rmqcluster.errors import BrokerRefused
-from rmqcluster.operate.queue_listing import PARAMETERS_PATH, TOTAL_PATH, list_queues
+from rmqcluster.operate.queue_listing import COUNTS_PATH, PARAMETERS_PATH, TOTAL_PATH, list_queues
 
 PROVISIONED = [{"vhost": "/fog", "name": "tasks"}, {"vhost": "/fog", "name": "replies", "exclusive": True}]
 
@@ -33,3 +33,20 @@ def test_what_is_listed(monkeypatch, password, marked, unseen):
     settings = Settings("rabbit@a", Secret("cookie"), accounts=accounts)
     listing = list_queues(SimpleNamespace(settings=settings, brokers={"rabbit@a": "127.0.0.1:1"}), None)
     assert ({queue.name: queue.on_purpose for queue in listing.queues}, listing.unseen) == (marked, unseen)
+
+
+@pytest.mark.parametrize(("does_queue_hang", "ready"), [(False, 7), (True, None)])
+def test_queues_are_listed_while_the_statistics_hang(monkeypatch, does_queue_hang, ready):
+    def answer_without_statistics(client, path):
+        if "disable_stats=true" not in path or (path == COUNTS_PATH and does_queue_hang):
+            raise ReplyLost("timed out")
+        if path == COUNTS_PATH:
+            return [{"vhost": "/fog", "name": "tasks", "messages_ready": 7}]
+        return answer(client, path)
+
+    monkeypatch.setattr(ManagementClient, "get", answer_without_statistics)
+    session = SimpleNamespace(settings=Settings("rabbit@a", Secret("cookie")), brokers={"rabbit@a": "127.0.0.1:1"})
+    listing = list_queues(session, None)
+
+    assert [(queue.name, queue.ready, queue.consumers) for queue in listing.queues] == [("tasks", ready, None)]
+    assert listing.do_statistics_hang

@@ -57,7 +57,7 @@ class MemoryBroker:
     refuses: str = ""
     refused_names: set = field(default_factory=set)
     ignored_names: set = field(default_factory=set)  # an import succeeds without these rows
-    plugins: tuple = ()  # enabled, and not yet among the applications, as after a boot
+    plugins: tuple = ("rabbitmq_management",)  # enabled, and not yet among the applications, as after a boot
 
     def found(self, cluster_id, version="4.2.5"):
         """Blank, as provisioned with secrets of its own."""

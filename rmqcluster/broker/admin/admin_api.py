@@ -6,11 +6,13 @@ Backups and migrations use it. Unlike `rabbitmqctl`, it needs no broker on this 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.logins import administrator_logins
+from rmqcluster.broker.admin.statistics import read_despite_statistics
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.definitions.batches import batches
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed
@@ -64,6 +66,25 @@ def explained(address: str, refusal: str = "", only: int | None = None) -> Itera
         raise CommandFailed(f"{refusal} (HTTP {error.status}): {reason}") from error
 
 
+def common_plugins(nodes: Sequence[Mapping[str, Any]]) -> list[str] | None:
+    """Return the plugins that all nodes have which report any, or None if none does.
+
+    A node's applications and its enabled plugins both count: for some seconds after a boot, the statistics' list of
+    applications lacks plugins that already run.
+    """
+    plugins_per_node = [
+        {*(application["name"] for application in row["applications"]), *row.get("enabled_plugins", ())}
+        for row in nodes
+        if row.get("applications")
+    ]
+    return sorted(set.intersection(*plugins_per_node)) if plugins_per_node else None
+
+
+def listed_plugins(nodes: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return the plugins in any node's `enabled_plugins`."""
+    return sorted({str(plugin) for row in nodes for plugin in row.get("enabled_plugins") or ()})
+
+
 class AdminApi:
     """The management API of the broker at "host:port".
 
@@ -81,23 +102,18 @@ class AdminApi:
         return {str(row.get("name")): row.get("running") is True for row in rows}
 
     def plugins(self) -> list[str] | None:
-        """Return the plugins that all reporting members have, or None if statistics are off or not there yet.
-
-        A node's applications and its enabled plugins both count: for some seconds after a boot, the list of
-        applications lacks plugins that already run.
-        """
-        rows = self._rows("/api/nodes?columns=name,applications,enabled_plugins")
-        plugins_per_node = [
-            {*(application["name"] for application in row["applications"]), *row.get("enabled_plugins", ())}
-            for row in rows
-            if row.get("applications")
-        ]
-        return sorted(set.intersection(*plugins_per_node)) if plugins_per_node else None
+        """Return the plugins that all reporting members have, or None if the statistics do not say."""
+        return common_plugins(self.plugin_rows())
 
     def enabled_plugins(self) -> list[str]:
-        """Return the plugins in any member's `enabled_plugins`, or [] if statistics are off or not there yet."""
-        rows = self._rows("/api/nodes?columns=name,enabled_plugins")
-        return sorted({str(plugin) for row in rows for plugin in row.get("enabled_plugins") or ()})
+        """Return the plugins in any member's `enabled_plugins`, or [] if the statistics do not say."""
+        return listed_plugins(self.plugin_rows())
+
+    def plugin_rows(self) -> list[dict[str, Any]]:
+        """Read each member's applications and enabled plugins from the statistics, which may be off, late or hang."""
+        path = "/api/nodes?columns=name,applications,enabled_plugins"
+        rows, _ = read_despite_statistics(partial(self._rows, seconds=NODES_SECONDS), path)
+        return rows
 
     def exchange_types(self) -> list[str] | None:
         """Return the exchange types that this broker supports, or None if it does not list them."""

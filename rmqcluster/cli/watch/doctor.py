@@ -14,6 +14,7 @@ import click
 from rmqcluster.base.commands import STATUS, Advice, Here, from_member
 from rmqcluster.base.steps import split_steps, step_lines
 from rmqcluster.broker.admin.logins import administrator_logins
+from rmqcluster.broker.admin.statistics import read_despite_statistics
 from rmqcluster.cli.forwarding import command_line
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import ended_in_order, fitted, say
@@ -28,7 +29,7 @@ from rmqcluster.operate.doctor_limits import USER_LIMITS, connection_limits
 from rmqcluster.operate.doctor_logins import logins
 from rmqcluster.operate.doctor_management import management_api
 from rmqcluster.operate.doctor_policies import queue_policies
-from rmqcluster.operate.doctor_queues import delivery_limits
+from rmqcluster.operate.doctor_queues import QUEUES, delivery_limits
 from rmqcluster.operate.doctor_run import SECONDS_VARIABLE, Check, as_they_come
 from rmqcluster.operate.management import ask_a_broker
 
@@ -187,7 +188,8 @@ def _asking_once(session: Session, view: StoreView | None) -> Callable[[str], ob
             # RabbitMQ 4.3.6 gives this list only to an administrator.
             prefer = administrator_logins(session.settings) if path == USER_LIMITS else ()
             try:
-                return ask_a_broker(session, view, path, READ_SECONDS, prefer=prefer)
+                read = partial(ask_a_broker, session, view, seconds=READ_SECONDS, prefer=prefer)
+                return read_despite_statistics(read, path)[0] if path == QUEUES else read(path)
             except BrokerUnavailable as error:
                 failures.append(error)
         raise failures[0]

@@ -7,7 +7,7 @@ from dataclasses import asdict
 
 import click
 
-from rmqcluster.base.commands import STATUS, Here, from_member
+from rmqcluster.base.commands import STATUS, Command, Here, from_member
 from rmqcluster.cli.maintain.operation_commands import Mode, request_operation
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import echo
@@ -74,6 +74,9 @@ def queues(session: Session, problems: bool, repair: bool, as_json: bool) -> int
             click.echo(line, err=True)
     if len(stuck_labels) >= STUCK_LABELS_MAX:
         click.echo(f"only the first {len(stuck_labels)} stuck queues are marked. See: {STATUS}", err=True)
+    if listing.do_statistics_hang:
+        gap = "the brokers' statistics do not answer, so consumers and growth are unknown"
+        click.echo(f"{gap}. See: {Command('doctor')}", err=True)
     if listing.unseen:
         explanation = "in virtual hosts that the definitions file does not name, or were declared just now"
         fix = "To see all, set MQ_ADMIN_USER and MQ_ADMIN_PASS_FILE to an account that the brokers accept"

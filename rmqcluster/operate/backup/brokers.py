@@ -14,7 +14,7 @@ from typing import Any
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
-from rmqcluster.broker.admin.admin_api import AdminApi
+from rmqcluster.broker.admin.admin_api import AdminApi, common_plugins, listed_plugins
 from rmqcluster.broker.argument_types import EXACT, TYPED
 from rmqcluster.broker.definitions.export import without_helpers
 from rmqcluster.broker.erlang import as_json, json_call
@@ -102,12 +102,20 @@ def _read(broker: _Broker, extras: Collection[str] | None) -> dict[str, object]:
         contents["exchange_types"] = api.exchange_types()
     if EXACT_ROWS not in (extras or ()):
         return contents
-    contents["enabled_plugins"] = api.enabled_plugins()
+    contents["enabled_plugins"] = listed_plugins(_plugin_rows(broker))
     try:
         return contents | {"definitions": exact.completed(definitions, broker.evaluate(exact.READ)), "is_exact": True}
     # A backup must work with an administrator's password alone, so go on without the exact rows.
     except (BrokerUnavailable, ConfigurationError, ValueError) as error:
         return contents | {"why_inexact": str(error)}
+
+
+def _plugin_rows(broker: _Broker) -> list[dict[str, Any]]:
+    """Ask each member for its plugins. Without the cookie, only the statistics have them."""
+    try:
+        return list(broker.evaluate(exact.PLUGINS).values())
+    except (BrokerUnavailable, ConfigurationError):
+        return broker.api.plugin_rows()
 
 
 def _declare(broker: _Broker, definitions: Mapping[str, list[Row]]) -> None:
@@ -140,7 +148,7 @@ def _grow(broker: _Broker, replicas: list[dict[str, str]]) -> None:
 
 REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "read": _read,
-    "plugins": lambda broker, _: broker.api.plugins(),
+    "plugins": lambda broker, _: common_plugins(_plugin_rows(broker)),
     "backlogs": lambda broker, queues: broker.evaluate(json_call(exact.BACKLOGS, as_json(queues))),
     "declare": _declare,
     "grow": _grow,

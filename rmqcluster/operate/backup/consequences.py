@@ -50,6 +50,8 @@ class Consequence:
 def not_saved(contents: Inventory) -> Iterator[Consequence]:
     """Yield what a backup with these contents lacks, apart from the queues' messages."""
     yield from _held_by_exchanges(contents.rows("exchanges"))
+    if not contents.enabled_plugins:  # The management plugin has answered, so the list cannot be empty.
+        yield Consequence(ConsequenceKind.HELD, "", "the list of plugins is unknown; their data is not in the backup")
     for plugin in unknown_plugins(contents.enabled_plugins):
         yield Consequence(ConsequenceKind.HELD, "", f"whatever the plugin {plugin} stores is not in the backup")
     if _RETAINING in contents.enabled_plugins:

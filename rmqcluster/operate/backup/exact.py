@@ -1,8 +1,8 @@
 """The Erlang expressions for what a backup or restore cannot do through the management API.
 
 The API's JSON loses the AMQP types of arguments, and the order of a consistent-hash exchange's ring. `READ` reads both,
-and rows that have them are called *exact*. `IMPORT` imports such rows, and `BACKLOGS` counts queues' messages without
-the delay of statistics. Nothing here contacts a broker.
+and rows that have them are called *exact*. `IMPORT` imports such rows. `BACKLOGS` counts queues' messages, and
+`PLUGINS` lists each member's plugins, both without statistics. Nothing here contacts a broker.
 """
 
 from collections.abc import Mapping
@@ -10,7 +10,7 @@ from typing import Any
 
 from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.reading import identity
-from rmqcluster.broker.erlang import function, inlined
+from rmqcluster.broker.erlang import asking, called, function, inlined, json_answer
 
 SECONDS = 120.0  # the deadline for each expression
 # This field of a consistent-hash exchange's row lists [kind, name, weight] for each destination, in order.
@@ -20,6 +20,8 @@ READ = inlined(function("backup/exact_rows"), EXACT, RING) + "."
 
 IMPORT = function("backup/import")
 BACKLOGS = function("backup/backlogs")
+_ASK_SECONDS = 10.0
+PLUGINS = json_answer(called(asking(function("backup/plugins"), _ASK_SECONDS), called(function("khepri/members"))))
 
 
 def completed(export: Mapping[str, Any], answer: Any) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from typing import Any
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
+from rmqcluster.broker.admin.statistics import read_despite_statistics, without_statistics
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.operate.transfer.room import MemberRoom
 
@@ -23,6 +24,7 @@ class MemberRooms:
         self._say = say
         # The first call waits this long, because a member that has just started has no statistics yet.
         self._patience = STATISTICS_SECONDS
+        self._path = _NODES
 
     def __call__(self) -> list[MemberRoom]:
         rows = Retry(self._patience, POLL_SECONDS).until(
@@ -43,7 +45,10 @@ class MemberRooms:
         return members
 
     def _running(self) -> list[dict[str, Any]]:
-        return [row for row in self._admin.rows(_NODES) if row.get("running")]
+        rows, has_statistics = read_despite_statistics(self._admin.rows, self._path)
+        if not has_statistics:  # every further reading would wait for them again
+            self._path = without_statistics(_NODES)
+        return [row for row in rows if row.get("running")]
 
     def _used(self, node: str) -> float | None:
         """Return the node's memory use, measured for this request in the way that its alarm measures it, or None."""
