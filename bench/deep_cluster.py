@@ -9,6 +9,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 from bench.hostloss import OURS
 from bench.sides import BrokersAlone, Side
@@ -45,7 +46,7 @@ def backlogs(share: float) -> list[Backlog]:
 class LimitedCluster(NetCluster):  # type: ignore[misc]
     """Starts each member in a memory cgroup of its own, below that of this process."""
 
-    def start(self, *numbers: int) -> None:
+    def start(self, *numbers: int, **options: Any) -> None:
         parent = _own_cgroup()
         for number in numbers or self.numbers:
             cgroup = self._cgroup(number)
@@ -54,7 +55,7 @@ class LimitedCluster(NetCluster):  # type: ignore[misc]
             # A child inherits the cgroup. Moving it later would leave its first pages uncounted.
             (cgroup / "cgroup.procs").write_text(str(os.getpid()))
             try:
-                super().start(number)
+                super().start(number, **options)
             finally:
                 (parent / "cgroup.procs").write_text(str(os.getpid()))
 

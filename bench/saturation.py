@@ -8,8 +8,9 @@ import os
 import signal
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
 from statistics import mean
 
 from bench.cpu_time import cpu_seconds
@@ -18,51 +19,64 @@ from tests.support import crowd
 from tests.support.common import PATIENCE_SECONDS
 from tests.support.crowd import Crowd
 
-TURNS = 30
 WARM_UP_SECONDS = 0.5
-TURN_SECONDS = 1.0
 QUEUES_PER_MEMBER = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Flood:
+    """What is published, and for how long."""
+
+    body_bytes: int = crowd.BODY_BYTES
+    is_consumed: bool = True
+    turns: int = 30
+    turn_seconds: float = 1.0
 
 
 def confirms_per_second(ours: Side, alone: Side) -> dict[str, float]:
     """Return the rates of `proxy` and `direct` clients of our cluster, and of those of RabbitMQ `alone`."""
+    contenders = {"proxy": (ours, alone), "alone": (alone, ours), "direct": (Side(ours.cluster, None), alone)}
+    return rates_in_turn(contenders, Flood())
+
+
+def rates_in_turn(contenders: Mapping[str, tuple[Side, Side]], flood: Flood) -> dict[str, float]:
+    """Return the confirms a second of each contender, which is a side to flood and the side that rests meanwhile."""
     rates = defaultdict(list)
     with ExitStack() as ends:
-        contenders = {
-            "proxy": (ends.enter_context(_floods(ours, "proxy")), alone),
-            "alone": (ends.enter_context(_floods(alone, "alone")), ours),
-            "direct": (ends.enter_context(_floods(Side(ours.cluster, None), "direct")), alone),
-        }
-        for _ in range(TURNS):
-            for name, (floods, resting) in contenders.items():
-                rates[name].append(_take_turn(floods, resting.server_pids()))
+        clients = {name: ends.enter_context(_floods(side, name, flood)) for name, (side, _) in contenders.items()}
+        for _ in range(flood.turns):
+            for name, (_side, resting) in contenders.items():
+                rates[name].append(_take_turn(clients[name], resting.server_pids(), flood.turn_seconds))
     return {name: mean(figures) for name, figures in rates.items()}
 
 
 @contextmanager
-def _floods(side: Side, prefix: str) -> Iterator[list[Crowd]]:
+def _floods(side: Side, prefix: str, flood: Flood) -> Iterator[list[Crowd]]:
     """Yield stopped clients, each on the member that leads its queues. Their places would otherwise decide the rate."""
     with side.quorum_queues(3 * QUEUES_PER_MEMBER, prefix) as queues, ExitStack() as ends:
-        floods = []
+        crowds = []
         for number in side.cluster.numbers:
             with side.only(number):
-                flood = ends.enter_context(crowd.flooding(side.urls(number)[:1], queues[number - 1 :: 3]))
-                assert flood.is_served(2 * QUEUES_PER_MEMBER, PATIENCE_SECONDS)
-            os.kill(flood.pid, signal.SIGSTOP)
-            floods.append(flood)
-        yield floods
+                flooding = crowd.flooding(
+                    side.urls(number)[:1], queues[number - 1 :: 3], flood.body_bytes, are_consumed=flood.is_consumed
+                )
+                clients = ends.enter_context(flooding)
+                assert clients.is_served((2 if flood.is_consumed else 1) * QUEUES_PER_MEMBER, PATIENCE_SECONDS)
+            os.kill(clients.pid, signal.SIGSTOP)
+            crowds.append(clients)
+        yield crowds
 
 
-def _take_turn(floods: Sequence[Crowd], resting_pids: Sequence[int]) -> float:
+def _take_turn(floods: Sequence[Crowd], resting_pids: Sequence[int], seconds: float) -> float:
     """Return the rate, raised by the share of the processors that the other side's servers have taken meanwhile."""
     for flood in floods:
         os.kill(flood.pid, signal.SIGCONT)
     time.sleep(WARM_UP_SECONDS)
     counts_before = [flood.counts for flood in floods]
     resting_before = cpu_seconds(resting_pids)
-    time.sleep(TURN_SECONDS)
+    time.sleep(seconds)
     counts_after = [flood.counts for flood in floods]
-    resting_share = (cpu_seconds(resting_pids) - resting_before) / TURN_SECONDS / len(os.sched_getaffinity(0))
+    resting_share = (cpu_seconds(resting_pids) - resting_before) / seconds / len(os.sched_getaffinity(0))
     for flood in floods:
         os.kill(flood.pid, signal.SIGSTOP)
     rate = sum(

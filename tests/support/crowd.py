@@ -27,7 +27,7 @@ LOGIN_SECONDS = 15.0  # as in pika
 RETRY_SECONDS = 1.0
 REPORT_SECONDS = 0.2
 IN_FLIGHT = 200
-BODY = bytes(100)
+BODY_BYTES = 100
 PROJECT = Path(__file__).parents[2]
 
 
@@ -58,9 +58,9 @@ def rushing(urls, count, *, are_spread=True):
 
 
 @contextmanager
-def flooding(urls, queues):
-    """Each of these quorum queues gets a consumer, and a publisher that sends as fast as the brokers confirm."""
-    with _program({"urls": urls, "queues": queues}) as crowd:
+def flooding(urls, queues, body_bytes=BODY_BYTES, *, are_consumed=True):
+    """Each of these quorum queues gets a publisher that sends as fast as the brokers confirm, and maybe a consumer."""
+    with _program({"urls": urls, "queues": queues, "body_bytes": body_bytes, "are_consumed": are_consumed}) as crowd:
         yield crowd
 
 
@@ -149,10 +149,10 @@ async def _consume(link, counts, queue):
             pass
 
 
-async def _publish(link, counts, queue):
+async def _publish(link, counts, queue, body_bytes):
     await link.call(spec.Confirm.Select())
-    properties = frame.Header(1, len(BODY), spec.BasicProperties(delivery_mode=2))
-    frames = (frame.Method(1, spec.Basic.Publish(routing_key=queue)), properties, frame.Body(1, BODY))
+    properties = frame.Header(1, body_bytes, spec.BasicProperties(delivery_mode=2))
+    frames = (frame.Method(1, spec.Basic.Publish(routing_key=queue)), properties, frame.Body(1, bytes(body_bytes)))
     message = b"".join(part.marshal() for part in frames)
     link.writer.write(IN_FLIGHT * message)
     confirmed = 0
@@ -170,7 +170,8 @@ async def _main(settings):
     resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
     servers = [pika.URLParameters(url) for url in settings["urls"]]
     jobs = settings.get("count", 0) * [(_subscribe,)]
-    jobs += [(work, queue) for work in (_consume, _publish) for queue in settings.get("queues", ())]
+    jobs += [(_consume, queue) for queue in settings.get("queues", ()) if settings["are_consumed"]]
+    jobs += [(_publish, queue, settings["body_bytes"]) for queue in settings.get("queues", ())]
     counts = Counter()
     began = time.monotonic()
     print(began, flush=True)
