@@ -19,7 +19,8 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.versions import KHEPRI
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, StoreUnavailable
-from rmqcluster.operate import khepri
+from rmqcluster.operate import khepri, machine_versions
+from rmqcluster.operate.machine_versions import OldMachine
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 
@@ -41,6 +42,7 @@ class FlagSurvey:
     address: str  # the management API of a broker that answered
     node: str = ""  # that broker's name
     plugins: PluginSurvey | None = None  # what plugins keep in Mnesia, which matters for the move to Khepri
+    old_machines: list[OldMachine] | None = None  # the quorum queues that are not ready for a pending flag
 
     @property
     def moves_to_khepri(self) -> bool:
@@ -48,6 +50,7 @@ class FlagSurvey:
 
     def as_json(self) -> dict[str, object]:
         flags = {name: getattr(self, name) for name in ("versions", "enabled", "pending", "deprecated")}
+        flags["old_machines"] = None if self.old_machines is None else list(map(asdict, self.old_machines))
         if self.plugins is None:
             return flags | {"unmigrated": None, "plugins": None}
         data = self.plugins.data
@@ -74,8 +77,10 @@ class FeatureFlags:
         return self._survey(view, keep_mnesia)
 
     def plan(self, *, keep_mnesia: bool) -> FlagSurvey:
-        """Return the survey, with the plugins' data if that can be read."""
+        """Return the survey, with the queues' machine versions and the plugins' data if those can be read."""
         survey = self.survey(keep_mnesia=keep_mnesia)
+        with suppress(BrokerUnavailable):
+            survey = self._with_old_machines(survey)
         with suppress(BrokerUnavailable):
             return replace(survey, plugins=khepri.read_plugins(self._session, survey.node))
         return survey
@@ -98,6 +103,7 @@ class FeatureFlags:
             check_free(view)
             _refuse(finalizing.unready(view, survey.pending))
             self._api.administrator()  # fail now if there is none
+        survey = self._with_old_machines(survey)
         return self._cleared_for_khepri(survey, "refused, nothing was changed") if survey.moves_to_khepri else survey
 
     def enable(self, address: str, flags: list[str], tell: Callable[[str], None]) -> None:
@@ -108,6 +114,8 @@ class FeatureFlags:
         try:
             for number, flag in enumerate(flags, 1):
                 self._await_readiness(flag, tell)
+                if number == 1:  # RabbitMQ also enables the flags that a flag depends on, in an order of its own
+                    machine_versions.upgrade(self._session, self._node_at(address), flags, tell)
                 step = f"step {number} of {len(flags)}: enable {flag}"
                 tell(step)
                 if flag == KHEPRI:
@@ -166,6 +174,16 @@ class FeatureFlags:
             address=addresses[chosen],
             node=chosen,
         )
+
+    def _with_old_machines(self, survey: FlagSurvey) -> FlagSurvey:
+        """Add the queues that are not ready for the pending flags, if those are known. Raises BrokerUnavailable."""
+        if survey.pending is None:
+            return survey
+        return replace(survey, old_machines=machine_versions.old_machines(self._session, survey.node, survey.pending))
+
+    def _node_at(self, address: str) -> str:
+        """Return the member whose management API has this address, or "" if none is known."""
+        return next((node for node, own_address in self._session.brokers.items() if own_address == address), "")
 
     def _await_readiness(self, flag: str, tell: Callable[[str], None]) -> None:
         """Wait until this flag may be enabled. Raises OperationRefused after SETTLE_SECONDS.

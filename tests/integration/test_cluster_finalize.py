@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from rmqcluster.cluster.core.versions import upgrade_refusals
+from tests.support.clusters.cluster import PERSISTENT, await_ready, drain
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.drivers.traffic import counted, goes_on
 
@@ -95,3 +96,41 @@ def test_classic_mirroring_is_reported_and_the_experimental_khepri_is_left_alone
     assert "classic_queue_mirroring" in refusals("4.2.5", found)
     assert "nothing to do" in cluster.ask(1, "finalize", "--yes")
     assert "khepri_db" not in plan(cluster)["enabled"]
+
+
+def test_a_queue_with_the_machine_of_3_13_is_upgraded_before_the_flag_of_4_0(make_cluster):
+    cluster = make_cluster(3, series="3.13")
+    cluster.form()
+    arguments = {"x-queue-type": "quorum", "x-quorum-initial-group-size": 2}
+    with cluster.channel(1) as channel:
+        channel.queue_declare("behind", durable=True, arguments=arguments)
+        channel.confirm_delivery()
+        channel.basic_publish("", "behind", b"before", PERSISTENT, mandatory=True)
+    cluster.ask(1, "pause")
+    members = cluster.api(1, "/api/queues/%2Ffog/behind?disable_stats=true")[1]["members"]
+    [last] = [number for number in cluster.numbers if cluster.name(number) not in members]
+    replica = ("-p", "/fog", "behind", cluster.name(last))
+    cluster.ctl(1, "add_member", *replica, tool="rabbitmq-queues")
+    first, second = (number for number in cluster.numbers if number != last)
+    upgrade(cluster, first, "4.2")
+    upgrade(cluster, second, "4.2")
+    # Ra waits for the version of the last replica, and does not look again when that replica is removed.
+    cluster.terminate(last)
+    cluster.exit_code(last)
+    cluster.ctl(first, "delete_member", *replica, tool="rabbitmq-queues")
+    cluster.use_series("4.2", last)
+    cluster.start(last)
+    await_safety(cluster)
+    assert plan(cluster)["old_machines"] == [{"vhost": "/fog", "name": "behind", "version": 3}]
+
+    cluster.ask(1, "finalize", "--yes", "--keep-mnesia")
+
+    for number in cluster.numbers:
+        with cluster.channel(number) as channel:
+            channel.confirm_delivery()
+            channel.basic_publish("", "behind", b"after", PERSISTENT, mandatory=True)
+    with cluster.channel(last) as channel:
+        assert next(channel.consume("behind", inactivity_timeout=PATIENCE_SECONDS))[2] == b"before"
+    with cluster.channel(first) as channel:
+        await_ready(channel, "behind", 4)
+        assert drain(channel, "behind") == [b"before", b"after", b"after", b"after"]

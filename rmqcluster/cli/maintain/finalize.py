@@ -11,7 +11,7 @@ from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carr
 from rmqcluster.cli.session import Session, command_options, warn
 from rmqcluster.cluster.control.request import after_upkeep
 from rmqcluster.cluster.core.queues import plugin_data
-from rmqcluster.operate import khepri
+from rmqcluster.operate import khepri, machine_versions
 from rmqcluster.operate.feature_flags import FeatureFlags, FlagSurvey
 from rmqcluster.operate.operation_progress import escaping
 
@@ -57,10 +57,20 @@ def _consequences(survey: FlagSurvey) -> tuple[str, ...]:
     )
     return (
         f"These feature flags will be enabled: {', '.join(survey.pending or ())}",
+        *_of_queues(survey),
         *([migration] if survey.moves_to_khepri else []),
         *_of_plugins(survey),
         "This CANNOT BE UNDONE: no RabbitMQ without these flags can join this cluster or open its volumes.",
     )
+
+
+def _of_queues(survey: FlagSurvey) -> list[str]:
+    """Return what happens to the quorum queues that are not ready for a flag, or nothing if there are none."""
+    if not survey.old_machines:
+        return []
+    condition = f"{machine_versions.FLAG} is enabled only if they then run version {machine_versions.VERSION_MIN}"
+    queues = machine_versions.in_words(survey.old_machines)
+    return [f"These quorum queues get a new leader to upgrade their state machines, and {condition} or later: {queues}"]
 
 
 def _of_plugins(survey: FlagSurvey) -> list[str]:
@@ -77,6 +87,7 @@ def _in_words(survey: FlagSurvey) -> str:
     lines = [f"{node}: RabbitMQ {version or 'unknown'}" for node, version in survey.versions.items()]
     lines.append(f"feature flags to enable: {listed(survey.pending)}")
     lines.append(f"deprecated features in use: {listed(survey.deprecated)}")
+    lines += _of_queues(survey)
     data = survey.plugins.data if survey.plugins else None
     if data is None:
         tables = "unknown"

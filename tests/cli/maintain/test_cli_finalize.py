@@ -18,7 +18,7 @@ from rmqcluster.cluster.core.model import BrokerPhase, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.plugin_data import PluginData, PluginTable
 from rmqcluster.errors import CommandFailed
-from rmqcluster.operate import feature_flags, khepri, losses
+from rmqcluster.operate import feature_flags, khepri, losses, machine_versions
 from rmqcluster.operate.session import Session
 from tests.cli.cli_bench import NODES
 
@@ -72,6 +72,10 @@ def evaluate(server, expression):
         return outcome
     if server.plugins is None:
         raise CommandFailed("it cannot be reached")
+    if expression == machine_versions.ELECT:
+        server.old_machines = server.after_election
+    if expression in (machine_versions.READ, machine_versions.ELECT):
+        return server.old_machines
     return server.plugins
 
 
@@ -200,7 +204,7 @@ def test_the_plan_has_null_for_what_is_unknown(broker, bench, run):
     bench.write_heartbeat(C, version="4.3.6", broker=BrokerPhase.DOWN, view=None, held="UNSUPPORTED VERSION")
     versions = {A: "4.2.5", B: "4.2.5", C: None}
     known = {"enabled": ["quorum_queue"], "pending": NEW, "deprecated": ["transient_nonexcl_queues"]}
-    known |= {"unmigrated": [], "plugins": []}
+    known |= {"unmigrated": [], "plugins": [], "old_machines": []}
     assert json.loads(run("finalize", "--plan", "--json")[1]) == {"versions": versions, **known}
     broker.missing = ("/api/feature-flags", "/api/deprecated-features/used")
     broker.plugins = None
@@ -292,3 +296,37 @@ def test_it_waits_for_the_monitors_upkeep(broker, bench, run, monkeypatch):
 
     assert (code, text) == (0, f"done: enabled {', '.join(NEW)}\n")
     assert "waiting up to 60 s for rebalance (by monitor) to end" in said
+
+
+@pytest.fixture
+def upgraded_from_3(broker, monkeypatch):
+    """The flag of 4.0 is pending too, and two queues are not ready for it."""
+    monkeypatch.setattr(machine_versions, "STALL_SECONDS", 0.0)
+    broker.flags["rabbitmq_4.0.0"] = {"state": "disabled", "stability": "stable"}
+    broker.old_machines = [["/", "orders", 3], ["/", "mail", None]]
+    return broker
+
+
+def test_queues_with_an_old_machine_are_named_and_upgraded_before_the_first_flag(upgraded_from_3, run):
+    upgraded_from_3.after_election = []
+    assert "/ mail (no replica answers), / orders (version 3)" in run("finalize", "--plan")[1]
+    assert upgraded_from_3.old_machines
+
+    assert run("finalize", "--yes")[0] == 0
+    assert (upgraded_from_3.old_machines, upgraded_from_3.asked) == ([], ["rabbitmq_4.0.0", *NEW])
+
+
+@pytest.mark.parametrize("remaining", [["/", "orders", 3], ["/", "orders", None]])
+def test_no_flag_is_enabled_while_a_queue_stays_behind(upgraded_from_3, run, remaining):
+    upgraded_from_3.after_election = [remaining]
+    code, _, said = run("finalize", "--yes")
+
+    assert (code, upgraded_from_3.asked) == (1, [])
+    assert "do not run machine version 4 yet: / orders (" in said
+
+
+def test_no_flag_is_enabled_while_the_machine_versions_are_unknown(upgraded_from_3, run):
+    upgraded_from_3.plugins = None
+    code, _, said = run("finalize", "--yes", "--keep-mnesia")
+
+    assert (code, "machine versions cannot be read" in said, upgraded_from_3.asked) == (69, True, [])

@@ -1,0 +1,91 @@
+"""Keeps `finalize` from enabling a feature flag that a quorum queue's state machine does not understand yet.
+
+With `rabbitmq_4.0.0`, clients send commands of machine version 4, whichever version a queue runs. A queue that still
+runs version 3 confirms messages and discards them, and its first consumer makes it crash at every start.
+"""
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+
+from rmqcluster.base.commands import Command
+from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import printable
+from rmqcluster.broker.erlang import asking, called, function, json_call
+from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused
+from rmqcluster.operate.broker_choice import evaluator, members_cookie
+from rmqcluster.operate.session import Session
+
+FLAG = "rabbitmq_4.0.0"
+VERSION_MIN = 4
+ASK_SECONDS = 15.0
+EVALUATE_SECONDS = 45.0
+STALL_SECONDS = 30.0  # how long the elections may go on without upgrading another queue
+POLL_SECONDS = 1.0
+NAMED_MAX = 10
+
+_MEMBERS = called(function("khepri/members"))
+_ASK = asking(function("replicas/replica_versions"), ASK_SECONDS)
+READ = json_call(function("replicas/machine_versions"), _MEMBERS, _ASK, VERSION_MIN, "false")
+ELECT = json_call(function("replicas/machine_versions"), _MEMBERS, _ASK, VERSION_MIN, "true")
+
+
+@dataclass(frozen=True, slots=True)
+class OldMachine:
+    """A quorum queue that is not known to be ready for `FLAG`. Its `version` is None if no replica reports one."""
+
+    vhost: str
+    name: str
+    version: int | None
+
+
+def old_machines(session: Session, node: str, flags: Collection[str]) -> list[OldMachine]:
+    """Ask `node` for the queues that enabling these flags might break. Raises BrokerUnavailable."""
+    return _evaluate(session, node, READ) if FLAG in flags else []
+
+
+def in_words(machines: Collection[OldMachine]) -> str:
+    """List the first queues, each with its version."""
+    labels = (
+        f"{printable(machine.vhost)} {printable(machine.name)} "
+        f"({'no replica answers' if machine.version is None else f'version {machine.version}'})"
+        for machine in machines
+    )
+    return listed(tuple(sorted(labels)), NAMED_MAX)
+
+
+def upgrade(session: Session, node: str, flags: Collection[str], tell: Callable[[str], None]) -> None:
+    """Make every quorum queue ready for these flags, by electing another leader where needed.
+
+    Raises OperationRefused if a queue stays behind, and BrokerUnavailable if the versions cannot be read.
+    """
+    behind = old_machines(session, node, flags)
+    if not behind:
+        return
+    tell(f"electing new leaders, so that these queues upgrade their state machines: {in_words(behind)}")
+    _evaluate(session, node, ELECT)
+    while behind:
+        earlier_count = len(behind)
+        behind = _await_fewer(session, node, earlier_count)
+        if len(behind) >= earlier_count:
+            raise OperationRefused(
+                f"stopped before the first flag: {FLAG} would destroy quorum queues that do not run machine version "
+                f"{VERSION_MIN} yet: {in_words(behind)}. A queue upgrades at an election in which all its replicas "
+                f"answer. Bring back those that `{Command('queues --problems')}` names, and then type: "
+                f"{Command('restart')}"
+            )
+
+
+def _await_fewer(session: Session, node: str, count: int) -> list[OldMachine]:
+    """Wait up to STALL_SECONDS until fewer than `count` queues are behind, and return those that still are."""
+    return Retry(STALL_SECONDS, POLL_SECONDS).until(
+        lambda: _evaluate(session, node, READ), lambda behind: len(behind) < count
+    )
+
+
+def _evaluate(session: Session, node: str, expression: str) -> list[OldMachine]:
+    try:
+        rows = evaluator(session, members_cookie(session))(node, expression, EVALUATE_SECONDS)
+    except (CommandFailed, ConfigurationError) as error:
+        raise BrokerUnavailable(f"the quorum queues' machine versions cannot be read for {FLAG}: {error}") from error
+    return [OldMachine(*row) for row in rows]
