@@ -9,6 +9,7 @@ import pytest
 from bench import sides
 from bench.table import version
 from rmqcluster.broker.version import as_numbers
+from rmqcluster.cluster.core.links import REDIS
 from tests.support import limping_faults as faults
 from tests.support import paced_clients
 from tests.support.clusters.network import why_impossible
@@ -20,6 +21,7 @@ REMINDED_SECONDS = 60
 STUCK_SECONDS = 8
 LATE_REPLY_ATTEMPTS = 15  # not every late reply leaves a client stuck
 UNTOUCHED_SECONDS = 20.0  # longer than a named fault has to last
+SETTLED_SECONDS = 45.0  # longer than it takes to name a fault and act on it
 
 
 @pytest.fixture(scope="module")
@@ -50,6 +52,20 @@ def await_reason(cluster, number, text):
 def await_claim(cluster, *serving):
     nodes = [cluster.name(number) for number in serving]
     wait_until(lambda: (field(cluster, 3, "clients") or {}).get("served_by") == nodes, ASIDE_SECONDS, f"{nodes} serve")
+
+
+def named_faults(cluster):
+    """List the faults between members. A link to Redis may be named too."""
+    named = field(cluster, 1, "link_faults") or ()
+    return [(fault["nodes"], fault["kind"]) for fault in named if REDIS not in fault["nodes"]]
+
+
+def both_links_of_3(cluster):
+    return [([cluster.name(number), cluster.name(3)], "large_packets_lost") for number in (1, 2)]
+
+
+def runs_replica(cluster, number, name):
+    return evaluate(cluster, number, f"is_pid(whereis({name})).").strip() == "true"
 
 
 def close_broken(connection):
@@ -150,9 +166,62 @@ def test_one_end_of_a_broken_link_yields_and_all_clients_are_served(side) -> Non
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
+@pytest.mark.proves("J1", "J2")
+def test_a_member_that_gets_only_small_packets_is_set_aside(side) -> None:
+    cluster = side.cluster
+    with paced_clients.running(side) as clients:
+        with faults.drop_large_packets(cluster, Roles(3, 1, 2), packets=faults.MEDIUM_PACKETS):
+            await_aside(cluster, 3, seen_by=1)
+            clients.await_served()
+            assert named_faults(cluster) == both_links_of_3(cluster)
+        await_healthy(cluster)
+        assert clients.lost() == 0
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+@pytest.mark.proves("J1", "J2", "J3", "N4")
+def test_a_member_that_nobody_hears_is_named_and_loses_only_its_clients(side) -> None:
+    cluster = side.cluster
+    brokers = cluster.broker_pids()
+    with paced_clients.running(side) as clients:
+        with faults.drop_all_data(cluster, Roles(3, 1, 2)):
+            wait_until(lambda: named_faults(cluster) == both_links_of_3(cluster), ASIDE_SECONDS, "its links are named")
+            clients.await_served(ASIDE_SECONDS)
+            assert cluster.broker_pids() == brokers
+            assert any("proxy" in text and cluster.name(3) in text for text in cluster.history("disconnect"))
+        await_healthy(cluster)
+        assert clients.lost() == 0
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+@pytest.mark.proves("J3")
+def test_if_no_member_hears_another_the_proxy_keeps_and_admits_clients(side) -> None:
+    cluster = side.cluster
+    brokers = cluster.broker_pids()
+    through_proxy = pika.URLParameters(side.urls()[0])
+    with ExitStack() as stack:
+        connections = []
+        for number in cluster.numbers:
+            with side.only(number):
+                connections.append(stack.enter_context(pika.BlockingConnection(through_proxy)))
+        with faults.drop_all_data_everywhere(cluster, Roles()):
+            wait_until(lambda: named_faults(cluster), ASIDE_SECONDS, "the links are named")
+            for connection in connections:
+                connection.sleep(UNTOUCHED_SECONDS / 2)
+            connections.append(stack.enter_context(pika.BlockingConnection(through_proxy)))
+            assert all(connection.channel().is_open for connection in connections)
+    await_healthy(cluster)
+
+    assert cluster.broker_pids() == brokers
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
 @pytest.mark.proves("J3")
 def test_the_only_copy_of_a_used_queue_leaves_it_to_the_operator(side) -> None:
-    """In this fault the member does not reach Redis, where the drain is requested."""
+    """In this fault the member does not reach Redis, where the drain is requested. Repairs go on meanwhile."""
     cluster = side.cluster
     here = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
     with ExitStack() as stack:
@@ -162,9 +231,13 @@ def test_the_only_copy_of_a_used_queue_leaves_it_to_the_operator(side) -> None:
         channel.queue_declare("mail", durable=True, arguments=here)
         channel.basic_publish("", "mail", b"kept", pika.BasicProperties(delivery_mode=2))
         broker = cluster.broker_pid(3)
-        with faults.drop_large_packets(cluster, Roles(3, 1, 2)):
+        with side.connect(1) as connection:
+            connection.channel().queue_declare("orders", durable=True, arguments={"x-queue-type": "quorum"})
+        with faults.drop_large_packets(cluster, Roles(3, 1, 2), packets=faults.MEDIUM_PACKETS):
             await_reason(cluster, 1, "only copy of the queue app1 mail")
             never(lambda: field(cluster, 1, "set_aside"), UNTOUCHED_SECONDS, "it was set aside")
+            evaluate(cluster, 2, "ok = ra:stop_server(quorum_queues, {app1_orders, node()}).")
+            wait_until(lambda: runs_replica(cluster, 2, "app1_orders"), ASIDE_SECONDS, "the replica runs again")
             assert cluster.broker_pid(3) == broker
             drained = cluster.cli(1, "drain", cluster.name(3), "--yes")
             assert drained.returncode == 0, drained.stderr
@@ -211,3 +284,21 @@ def test_during_a_pause_drain_and_revive_do_it_by_hand(side) -> None:
     await_healthy(cluster)
 
     assert any("the operator revives it" in text for text in cluster.history("return"))
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_the_loss_on_accepted_links_is_no_fault(side) -> None:
+    """One member's setting is enough. It stays in force, so this test is the last."""
+    cluster = side.cluster
+    links = ",".join(f"{cluster.name(number)}/{cluster.name(3)}" for number in (1, 2))
+    cluster.kill(2)
+    cluster.start(2, extra={"RMQCLUSTER_ACCEPTED_LINKS": links})
+    cluster.await_members()
+    await_healthy(cluster)
+    brokers = cluster.broker_pids()
+
+    with faults.lose_packets(cluster, Roles(3, 1, 2)):
+        never(lambda: named_faults(cluster), SETTLED_SECONDS, "an accepted link was named")
+
+    assert cluster.broker_pids() == brokers

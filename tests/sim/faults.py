@@ -101,6 +101,7 @@ class Options:
     faults: tuple[Fault, ...] = ()
     stream: bool = False
     measures_links: bool = False  # costly, so only where the schedule is about that
+    accepted_links: tuple[tuple[str, str], ...] = ()
     copy_seconds: float = 0.0  # how long a member takes to receive the large queues; 0 if there are none
 
     def describe(self) -> str:

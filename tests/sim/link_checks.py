@@ -1,13 +1,15 @@
 """The promises about a member that limps, checked against the truth of `links.py`.
 
-J1: a single lasting fault is cured within a minute. J2: no upkeep begins across a bad link. J3: one member at most is
-set aside, for a lasting fault of its own, and only while the others can do without it.
+J1: a single lasting fault is cured within a minute. J2: across a bad link, no upkeep begins but the restart of a
+stopped part. J3: one member at most is set aside, for a lasting fault of its own, and only while the others can do
+without it.
 """
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from rmqcluster.cluster.core.actions import StartOperation, StepAside
+from rmqcluster.cluster.core.links import REDIS
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.records import Snapshot
@@ -30,6 +32,7 @@ UNHEARD_RETURN_SECONDS = 35.0  # for a member that stalls, or whose requests hav
 FIRST_WAIT_SECONDS = 20.0
 RELIEF_SECONDS = 45.0  # until a sound member is back, so that one that limps can go
 OWN_OPERATIONS = (OperationKind.JOIN, OperationKind.STOP)  # all others that a supervisor begins are the monitor's
+RESTARTS = (OperationKind.RESTART_LISTENERS, OperationKind.RESTART_REPLICAS, OperationKind.RESTART_VHOSTS)
 
 
 def is_aside(process: "SimProcess") -> bool:
@@ -58,17 +61,23 @@ class LinkChecker:
 
     def begins(self, process: "SimProcess", action: StartOperation) -> None:
         """Check an operation of the monitor against the faults that have to be named by now."""
-        if action.kind in OWN_OPERATIONS:
+        if action.kind in (*OWN_OPERATIONS, *RESTARTS):
             return
         named_before = self._world.kernel.now - NAMED_SECONDS
         up = {node for node, since in self._up_since.items() if since < named_before}
         for fault in self._world.links.active:
-            if fault.effect.limps and fault.began_at < named_before and any(link <= up for link in fault.links):
+            if self._limps(fault) and fault.began_at < named_before and any(link <= up for link in fault.links):
                 raise Violation("J2", f"{process.instance} begins to {action.kind} across {fault.kind}")
 
     def back_off_seconds(self) -> float:
         """Return how long a member may stay aside once it is sound. That doubles each time."""
         return max((FIRST_WAIT_SECONDS * 2 ** (self.set_aside.count(node) - 1) for node in self.set_aside), default=0.0)
+
+    def _limps(self, fault: Impairment) -> bool:
+        """Tell whether setting one member aside cures this fault, and the operator has not accepted it."""
+        accepted = {frozenset(ends) for ends in self._world.options.accepted_links}
+        is_accepted = fault.kind == "heavy_loss" and all(REDIS in link or link in accepted for link in fault.links)
+        return fault.effect.limps and not is_accepted
 
     def _objections(self, node: str) -> Iterator[str]:
         world = self._world
@@ -88,7 +97,7 @@ class LinkChecker:
         now = self._world.kernel.now
         history = self._world.links.history
         faults = [fault for fault in history if any(node in link for link in fault.links)]
-        causes = faults if is_asked else [fault for fault in faults if fault.effect.limps and node in fault.owners]
+        causes = faults if is_asked else [fault for fault in faults if self._limps(fault) and node in fault.owners]
         seconds = sum(max(0.0, min(now, fault.ended_at) - max(fault.began_at, now - CURE_SECONDS)) for fault in faults)
         has_lasted = seconds > (STALL_SECONDS_MAX if is_asked else self._world.policy.grace_seconds)
         return has_lasted and any(fault.ended_at > now - MEASURE_SECONDS for fault in causes)
@@ -154,6 +163,6 @@ class LinkChecker:
 
     def _awaits_cure(self, fault: Impairment) -> bool:
         brokers = [self._world.processes[node].broker for node in fault.owners]
-        if not fault.effect.limps or any(broker.phase is BrokerPhase.DOWN for broker in brokers):
+        if not self._limps(fault) or any(broker.phase is BrokerPhase.DOWN for broker in brokers):
             return False
         return not self._pause_read_seconds and any(not any(self._obstacles(node)) for node in fault.owners)

@@ -26,6 +26,7 @@ class Effect:
     loss: float = 0.0  # of the packets, each way
     only_port: int | None = None
     loses_large: bool = False
+    loses_reports: bool = False
     parts_brokers: bool = False
     limps: bool = False  # setting one member aside cures it
 
@@ -34,6 +35,7 @@ EFFECTS = {
     "link_cut": Effect(1.0, parts_brokers=True, limps=True),
     "port_cut": Effect(1.0, BROKER_PORT, parts_brokers=True, limps=True),
     "large_lost": Effect(loses_large=True, parts_brokers=True, limps=True),
+    "data_lost": Effect(loses_large=True, loses_reports=True, parts_brokers=True),  # only handshakes pass
     "heavy_loss": Effect(0.2, limps=True),
     "light_loss": Effect(0.05),
     "equal_loss": Effect(0.2),
@@ -93,6 +95,9 @@ class Links:
 
     def loses_large(self, node: str, peer: str) -> bool:
         return any(effect.loses_large for effect in self._effects(node, peer))
+
+    def loses_reports(self, node: str, peer: str) -> bool:
+        return any(effect.loses_reports for effect in self._effects(node, peer))
 
     def fails_redis_call(self, node: str) -> bool:
         """Draw whether a call times out. TCP hides a loss unless it hits three times in a row."""

@@ -56,6 +56,9 @@ class SimNetwork:
     def fetch(self, host: str, port: int) -> AgedReports | None:
         peer = f"rabbit@{host}"
         chance = self._chance(peer, port, must_listen=True)
+        if self._links.loses_reports(self._process.node, peer):
+            self._wait(ANSWER_SECONDS)
+            return None
         source = self._world.processes[peer]
         is_sound = chance == 1 and not source.may_run()
         if self._world.kernel.fiber is None:

@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from rmqcluster.cluster.core import limping
+from rmqcluster.cluster.core.admission import ProxyAdmission, admission
 from tests.sim import plants
 from tests.sim.faults import FORMED_SECONDS, Fault, Options
 from tests.sim.kernel import Violation
@@ -16,6 +18,7 @@ pytestmark = pytest.mark.ci
 
 N1 = "rabbit@n1"
 N2 = "rabbit@n2"
+LINKS_OF_N1 = ((N1, N2), ("rabbit@n3", N1))
 
 
 def fault(kind: str, node: int = 0, *, after: float = 0.0, seconds: float = 62.0) -> Fault:
@@ -47,6 +50,9 @@ SCENES = {
     "a second member is lost": (SECOND_LOSS, [N1]),
     "a cut of the brokers' port": (limping_options(fault("port_cut")), [N2]),
     "20 % loss": (limping_options(fault("heavy_loss")), [N1]),
+    "20 % loss, accepted": (replace(limping_options(fault("heavy_loss")), accepted_links=LINKS_OF_N1), []),
+    "a cut of an accepted link": (replace(CUT, accepted_links=LINKS_OF_N1), [N2]),
+    "only handshakes pass": (limping_options(fault("data_lost")), []),
     "5 % loss": (limping_options(fault("light_loss")), []),
     "equal loss": (limping_options(fault("equal_loss")), []),
     "Mnesia": (replace(limping_options(fault("heavy_loss")), version="3.10.8"), []),
@@ -60,6 +66,24 @@ def test_who_is_set_aside(scene: str) -> None:
     options, expected = SCENES[scene]
 
     assert set_aside_in(options) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("seconds", "named", "verdict"), [(8.0, set(), ProxyAdmission.OPEN), (40.0, {N1}, ProxyAdmission.DISCONNECT)]
+)
+def test_a_member_that_nobody_hears_is_named_and_gives_up_its_clients(seconds, named, verdict) -> None:
+    world = World(0, limping_options(fault("data_lost", seconds=seconds)), plants.NOTHING)
+    try:
+        world.schedule()
+        world.kernel.run_until(FORMED_SECONDS + seconds)
+        struck, *others = (process.agent.snapshot.observation for process in world.processes.values())
+    finally:
+        world.kernel.close()
+
+    assert {limping.limping(o) for o in others} - {None} == named
+    assert admission(struck, is_ready=True) is verdict
+    assert {admission(o, is_ready=True) for o in others} == {ProxyAdmission.OPEN}
 
 
 @pytest.mark.slow

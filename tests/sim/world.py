@@ -53,7 +53,9 @@ class World:
         self.options, self.plant = options, plant
         mode = JoinMode.RABBITMQCTL if options.by_command else JoinMode.BOOT
         heartbeat_seconds = options.heartbeat_seconds
-        self.policy = Policy(options.size, heartbeat_seconds, 3 * heartbeat_seconds, join=mode)
+        self.policy = Policy(
+            options.size, heartbeat_seconds, 3 * heartbeat_seconds, join=mode, accepted_links=options.accepted_links
+        )
         self.redis = Redis()
         self.state = MemoryState(lambda: self.kernel.now + self.redis.ahead_seconds, seed)
         self.api_trouble = 0.0

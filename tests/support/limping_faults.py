@@ -15,6 +15,7 @@ from tests.support.clusters.network import OUTSIDE, PREFIX
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 LARGE_PACKETS = ("-m", "length", "--length", "1401:65535")
+MEDIUM_PACKETS = ("-m", "length", "--length", "601:65535")
 DATA_PACKETS = ("-m", "length", "--length", "81:65535")  # larger than any bare acknowledgement of TCP
 STALL_SECONDS = 10.0
 AWAKE_SECONDS = 3.0
@@ -60,11 +61,22 @@ def cut_link_without_redis(cluster: NetCluster, roles: Roles) -> Iterator[None]:
 
 
 def drop_large_packets(
-    cluster: NetCluster, roles: Roles, *, only_brokers: bool = False
+    cluster: NetCluster, roles: Roles, *, only_brokers: bool = False, packets: tuple[str, ...] = LARGE_PACKETS
 ) -> AbstractContextManager[None]:
-    """Drop packets of over 1,400 bytes to and from the struck member, as a wrong MTU does."""
+    """Drop packets to and from the struck member as a wrong MTU does: by default, those of over 1,400 bytes."""
     ports = _brokers_ports(cluster) if only_brokers else ()
-    return cluster.network.dropping(_paths_of(cluster, roles.struck), (*ports, *LARGE_PACKETS))
+    return cluster.network.dropping(_paths_of(cluster, roles.struck), (*ports, *packets))
+
+
+def drop_all_data(cluster: NetCluster, roles: Roles) -> AbstractContextManager[None]:
+    """Let hardly more than handshakes pass between the struck member and its peers or Redis. The proxy reaches it."""
+    paths = [path for path in _paths_of(cluster, roles.struck) if OUTSIDE not in path]
+    return cluster.network.dropping(paths, DATA_PACKETS)
+
+
+def drop_all_data_everywhere(cluster: NetCluster, roles: Roles) -> AbstractContextManager[None]:
+    """Let hardly more than handshakes pass among all members and Redis. The proxy reaches them."""
+    return cluster.network.dropping(itertools.permutations(cluster.network.machines, 2), DATA_PACKETS)
 
 
 def lose_packets(cluster: NetCluster, roles: Roles, share: float = 0.2) -> AbstractContextManager[None]:

@@ -237,6 +237,17 @@ def node_name(text: str) -> str:
     return text
 
 
+def node_pairs(text: str) -> tuple[tuple[str, str], ...]:
+    """Parse comma-separated pairs of full node names, such as `rabbit@a/rabbit@b`."""
+    pairs = []
+    for pair in text.split(","):
+        first, _, second = pair.strip().partition("/")
+        if first == second or not all(len(name) <= 200 and NODE_NAME.fullmatch(name) for name in (first, second)):
+            raise ValueError("pairs of two different node names, such as rabbit@a/rabbit@b, separated by commas")
+        pairs.append((first, second))
+    return tuple(pairs)
+
+
 def absolute_path(text: str) -> Path:
     if not text.startswith("/") or "\0" in text:
         raise ValueError("an absolute path")

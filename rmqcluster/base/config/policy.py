@@ -42,6 +42,7 @@ class Policy:
     backup_overdue_hours: int = 26  # lets a daily backup be two hours late; 0 turns the warning off
     grace_seconds: float = 15.0  # how long silence has to last before anything is done that cannot be undone
     set_aside: bool = True
+    accepted_links: tuple[tuple[str, str], ...] = ()  # pairs of node names
 
     @property
     def roll_call_seconds(self) -> float:

@@ -95,6 +95,8 @@ FROZEN = _policy.shown("RMQCLUSTER_FROZEN_SECONDS", "60", parse.seconds(0, 86400
 the grace period, or 0 for never"""
 SET_ASIDE = _policy.shown("RMQCLUSTER_SET_ASIDE", "true", parse.boolean, services=MEMBERS)
 """whether a member's broker is stopped while bad links, stalls or a failing disk make it hold up the others"""
+ACCEPTED_LINKS = _policy.shown("RMQCLUSTER_ACCEPTED_LINKS", None, parse.node_pairs, services=MEMBERS)
+"""links whose packet loss is no fault, each as two node names with a slash between them, separated by commas"""
 PEER_TIMEOUT = _general.shown(
     "RMQCLUSTER_PEER_TIMEOUT_SECONDS", "15", parse.seconds(0.5, 600, or_zero=True), services=MEMBERS
 )

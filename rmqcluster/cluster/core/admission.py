@@ -32,13 +32,22 @@ def admission(o: Observation, *, is_ready: bool) -> ProxyAdmission:
 
     Unless the member is drained, clients are sent away only if another member is known to serve them. So a cause that
     all members share never closes the whole cluster. A *full* broker has reached its `connection_max`.
+
+    A stranded member cannot know that, and leaves it to the proxy, which uses all members while none is open.
     """
     others_serve = any(map(_serves, evidence.others(o).values()))
-    if others_serve and is_in_minority(o):
+    limps = limping.limping(o) == o.me or limping.is_stranded(o)
+    if is_in_minority(o) and (others_serve or (limps and _has_no_only_copy(o))):
         return ProxyAdmission.DISCONNECT
-    if o.drained or limping.limping(o) == o.me or (others_serve and (o.is_full or not is_ready)):
+    if o.drained or limps or (others_serve and (o.is_full or not is_ready)):
         return ProxyAdmission.NO_NEW_CLIENTS
     return ProxyAdmission.OPEN
+
+
+def _has_no_only_copy(o: Observation) -> bool:
+    """Tell whether this member's clients are known to use no durable queue that the other members lack."""
+    needs = o.links.reports[o.me].needs
+    return needs is not None and not needs.only_copy
 
 
 def is_in_minority(o: Observation) -> bool:

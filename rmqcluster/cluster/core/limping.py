@@ -2,7 +2,7 @@
 
 All supervisors draw the same conclusions from the same reports, so none of this needs Redis or the lease. A member is
 *heard* if its report is recent, whether it came directly or through another member. One that nobody hears is simply
-lost, and its links are no faults.
+lost, and its links are no faults, unless its announcement or the probes show that it runs.
 """
 
 import math
@@ -69,7 +69,7 @@ def _leads_to_life(o: Observation, link: Link) -> bool:
     """Tell whether the other end of a bad link is known to be alive."""
     if link.peer == REDIS:
         return link.fault not in _SILENCES or any(report.has_redis for report in heard(o).values())
-    if link.peer in heard(o):
+    if link.peer in heard(o) or (link.has_connected and link.fault not in _SILENCES):
         return True
     if o.store is None or link.peer not in o.store.announcements:
         return False
@@ -82,6 +82,14 @@ def _leads_to_life(o: Observation, link: Link) -> bool:
 def member_faults(o: Observation) -> tuple[LinkFault, ...]:
     """Return the faults that can keep clients waiting: those that concern only members."""
     return tuple(fault for fault in faults(o) if members(o).issuperset(fault.nodes))
+
+
+def is_accepted(o: Observation, peer: str) -> bool:
+    """Tell whether the operator accepts the losses on this member's link to `peer`.
+
+    Any member's settings are enough, so that the fault does not hold up the rest of the rollout that accepts it.
+    """
+    return any({o.me, peer} == set(ends) for report in heard(o).values() for ends in report.accepted_links)
 
 
 def has_fault(o: Observation, node: str) -> bool:
@@ -127,7 +135,7 @@ def is_any_suspected(o: Observation) -> bool:
     unheard = o.links.reports.keys() - heard(o).keys()
     if o.view is not None and unheard & o.view.running:
         return True
-    if any(heard(o)[node].stalled_percent >= STEADY_PERCENT for node in up(o)):
+    if is_stranded(o) or any(heard(o)[node].stalled_percent >= STEADY_PERCENT for node in up(o)):
         return True
     return bool(member_faults(o)) or not all(link.is_sound for link in _links_among(o, up(o)))
 
@@ -157,14 +165,17 @@ def aside(o: Observation) -> str | None:
 def limping(o: Observation) -> str | None:
     """Return the member that all faults have in common, provided that a majority is up and sound without it.
 
-    Of the two ends of a single bad link, that is the one whose absence costs less, or else the last by name.
+    Of the two ends of a single bad link, that is the one whose absence costs less, or else the last by name. It may be
+    one that is no longer heard, which cannot be set aside.
     """
 
     def readiness_to_yield(node: str) -> tuple[object, ...]:
-        report = heard(o)[node]
-        return report.is_aside, not report.is_up, not _needed_for(o, node), not report.has_redis, node
+        report = heard(o).get(node)
+        if report is None:
+            return (True, node)
+        return False, report.is_aside, not report.is_up, not _needed_for(o, node), not report.has_redis, node
 
-    return max((node for node in heard(o) if _explains_all(o, node)), key=readiness_to_yield, default=None)
+    return max((node for node in o.links.reports if _explains_all(o, node)), key=readiness_to_yield, default=None)
 
 
 def _explains_all(o: Observation, node: str) -> bool:
@@ -256,13 +267,18 @@ def _reasons_against_setting_aside(o: Observation) -> Iterator[str]:
         yield f"the queues of {node} have not been read"
 
 
-def is_cut_off(o: Observation) -> bool:
-    """Tell whether this member has peers, and nothing at all answers it: neither their hosts, nor that of Redis."""
+def is_stranded(o: Observation) -> bool:
+    """Tell whether this member hears neither Redis nor another member, and its links to all its peers have faults."""
     own = o.links.reports.get(o.me)
     if own is None or o.store is not None or len(heard(o)) > 1:
         return False
-    has_peers = any(link.peer != REDIS for link in own.links)
-    return has_peers and all(link.fault in _SILENCES for link in own.links)
+    peer_links = [link for link in own.links if link.peer != REDIS]
+    return bool(peer_links) and all(link.fault for link in peer_links)
+
+
+def is_cut_off(o: Observation) -> bool:
+    """Tell whether this member has peers, and nothing at all answers it: neither their hosts, nor that of Redis."""
+    return is_stranded(o) and all(link.fault in _SILENCES for link in o.links.reports[o.me].links)
 
 
 def findings(o: Observation) -> LinkFindings | None:

@@ -34,6 +34,7 @@ class Round:
     small_seconds: float | None = None  # the median round trip
     large_seconds: float | None = None
     lost_large: bool = False  # a connection was opened, but a large packet on it was not acknowledged
+    accepts_loss: bool = False  # the operator has accepted that this link is lossy
 
     @property
     def symptom(self) -> FaultKind | None:
@@ -44,7 +45,7 @@ class Round:
             return FaultKind.NO_ANSWER
         if self.small_seconds > CONGESTED_SECONDS:
             return None
-        if self.sent - self.answered >= LOSSY_SHARE * self.sent:
+        if self.sent - self.answered >= LOSSY_SHARE * self.sent and not self.accepts_loss:
             return FaultKind.LOSSY
         return FaultKind.LARGE_PACKETS_LOST if self.lost_large else None
 
@@ -74,6 +75,7 @@ def judge(peer: str, port: int, rounds: Sequence[Round], *, had_fault: bool, bro
         loss_percent=round(100 * lost / sent) if sent else 100,
         small_seconds=_first_known(probes.small_seconds for probes in newest_first),
         large_seconds=_first_known(probes.large_seconds for probes in newest_first),
+        has_connected=any(probes.lost_large or probes.large_seconds is not None for probes in rounds),
     )
 
 

@@ -34,6 +34,7 @@ class Link:
     loss_percent: int = 0  # of the round trips of small packets
     small_seconds: float | None = None  # the round trip of a small packet; None if none has come back lately
     large_seconds: float | None = None
+    has_connected: bool = False  # the peer's broker or supervisor has lately accepted a probe's connection
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +68,7 @@ class LinkReport:
     yields: bool = False  # it is set aside, or is about to be
     is_aside: bool = False
     accepts_logins: bool = False  # its last login check has succeeded on every listener that could be tested
+    accepted_links: tuple[tuple[str, str], ...] = ()  # the pairs of members whose losses its settings accept
 
     @property
     def reaches(self) -> tuple[str, ...]:

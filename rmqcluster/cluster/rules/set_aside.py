@@ -10,7 +10,7 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.cluster.core import evidence, limping
+from rmqcluster.cluster.core import evidence, limping, repairs
 from rmqcluster.cluster.core.actions import ComeBack, EndOperation, KillBroker, StepAside, StopBroker
 from rmqcluster.cluster.core.links import LinkReport
 from rmqcluster.cluster.core.model import Observation
@@ -38,6 +38,9 @@ SOUND_SECONDS = 20.0  # how long the fault must be over before the first return;
 SOUND_SECONDS_MAX = 1800.0
 FORGIVEN_SECONDS = 3600.0  # after this long in service, the returns are counted from one again
 DRAIN_SECONDS = 40.0  # how long a requested drain waits for the member to step aside
+# These repairs stop nothing, and rest only on what a broker says of itself. A plugin is not among them, because it
+# takes over the work of the members that its broker misses.
+LOCAL_REPAIRS = (OperationKind.RESTART_LISTENERS, OperationKind.RESTART_REPLICAS, OperationKind.RESTART_VHOSTS)
 
 
 def is_aside(o: Observation) -> bool:
@@ -100,6 +103,7 @@ def own_report(o: Observation, was_paused: bool | None) -> LinkReport:
         is_draining=o.busy == OperationKind.DRAIN,
         yields=is_aside(o) or yields(o),
         is_aside=is_aside(o),
+        accepted_links=o.policy.accepted_links,
     )
 
 
@@ -238,6 +242,11 @@ def view_distorted(o: Observation) -> bool:
     return limping.is_view_distorted(o)
 
 
+def no_local_repair_due(o: Observation) -> bool:
+    diagnosis = repairs.due(o)
+    return diagnosis is None or diagnosis.repair.kind not in LOCAL_REPAIRS
+
+
 # fmt: off
 MEMBER_RULES = (
     Rule(205, (is_aside, broker_down, may_return), come_back, "a member is set aside only while that helps"),
@@ -252,5 +261,6 @@ MEMBER_RULES = (
 MONITOR_RULES = (
     Rule(706, (drained_aside,), complete_drain, "the member itself may not reach Redis"),
     Rule(707, (drain_cannot_succeed,), refuse_drain, "every wait has a timeout"),
-    Rule(873, (lease_is_mine, view_distorted), idle, "nothing is repaired or moved on a view across a bad link"),
+    Rule(873, (lease_is_mine, view_distorted, no_local_repair_due), idle,
+         "nothing is rebuilt or moved on a view across a bad link"),
 )

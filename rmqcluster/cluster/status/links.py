@@ -6,11 +6,13 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 
 from collections.abc import Iterator
 
-from rmqcluster.base.commands import Advice, Command
+from rmqcluster.base.commands import UP, Advice, Command
+from rmqcluster.base.config.table import ACCEPTED_LINKS
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.links import REDIS, FaultKind, LinkFault
 from rmqcluster.cluster.status.picture import Note, Picture
 
+LINKS_LISTED_MAX = 3
 _REMEDIES: dict[str, str] = {
     FaultKind.NO_NAME: "check the DNS of {hosts}",
     FaultKind.NO_ANSWER: "check the firewalls and the routes of {hosts}",
@@ -48,6 +50,8 @@ def notes(picture: Picture) -> Iterator[Note]:
         )
     elif picture.is_hampered:
         yield _outlook(picture)
+        if picture.links.obstacle:
+            yield Note("", "until the fault is over, no replica is added or rebuilt by itself", _acceptance(faults))
 
 
 def _remedy(kind: str, faults: tuple[LinkFault, ...]) -> str:
@@ -55,6 +59,15 @@ def _remedy(kind: str, faults: tuple[LinkFault, ...]) -> str:
     ends = [set(fault.hosts) for fault in faults if fault.kind == kind]
     hosts = set.intersection(*ends) or set.union(*ends)
     return _REMEDIES.get(kind, "check the network of {hosts}").format(hosts=" and ".join(sorted(hosts)))
+
+
+def _acceptance(faults: tuple[LinkFault, ...]) -> str:
+    """Say how to accept the lossy links between members, or return "" if there are none."""
+    links = ["/".join(fault.nodes) for fault in faults if fault.kind == FaultKind.LOSSY and REDIS not in fault.nodes]
+    if not links:
+        return ""
+    addition = ",".join(links) if len(links) <= LINKS_LISTED_MAX else f"each lossy link, such as {links[0]},"
+    return Advice(f"if clients work well, accept the loss: add {addition} to {ACCEPTED_LINKS.name}, and run: ", UP)
 
 
 def _outlook(picture: Picture) -> Note:

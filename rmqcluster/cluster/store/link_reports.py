@@ -42,7 +42,7 @@ def _pair(first: Part, second: Part) -> Part:
 _link = record(
     Link,
     {word: "peer", number: "port loss_percent", text: "fault", flag: "is_sound"},
-    {seconds: "small_seconds large_seconds"},
+    {seconds: "small_seconds large_seconds", flag: "has_connected"},
 )
 _needs = record(Needs, {each(_pair(node, text)): "voters", text: "only_copy", number: "clients"})
 _report = record(
@@ -59,6 +59,7 @@ _report = record(
         maybe(flag): "is_paused",
         maybe(_needs): "needs",
     },
+    {each(_pair(node, node)): "accepted_links"},
 )
 _aged_reports = plain(each(_pair(_report, seconds)))
 

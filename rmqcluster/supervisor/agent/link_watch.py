@@ -237,6 +237,8 @@ class LinkWatch:
         probes = self._network.probe(peer.host, port, count, large_port=large_port, must_listen=listens)
         if probes is None:
             return
+        if limping.is_accepted(o, node):
+            probes = replace(probes, accepts_loss=True)
         with self._lock:
             had_fault = peer.link is not None and bool(peer.link.fault)
             brokers_talk = o.view is not None and node in o.view.running

@@ -2,6 +2,7 @@
 
 import secrets
 import socket
+import time
 
 from rmqcluster.base import tcp_probe
 from rmqcluster.base.config.keyring import keyring
@@ -18,6 +19,8 @@ LOOKUP_SECONDS = 0.9
 CONNECT_SECONDS = 1.5
 ANSWER_SECONDS = 2.5
 SEGMENT_BYTES = 900  # reports travel in small packets, so that they pass where large ones are lost
+TINY_SEGMENT_BYTES = 88  # the least that Linux allows, which makes packets of 128 bytes
+TINY_SECONDS = 60.0  # how long such segments are asked for, after an answer in the usual ones has not arrived
 
 
 class LinkClient:
@@ -26,6 +29,7 @@ class LinkClient:
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
         self._addresses: dict[str, str] = {}  # by host name, for as long as the supervisor there answers
+        self._tiny_until: dict[str, float] = {}  # by address
 
     def probe(self, host: str, port: int, count: int, *, large_port: int, must_listen: bool) -> Round | None:
         try:
@@ -45,7 +49,7 @@ class LinkClient:
         nonce = secrets.token_hex(8)
         try:
             address = self._address_of(host)
-            answer = _get(address, port, f"{LINKS_PATH}?nonce={nonce}")
+            answer = self._get(address, port, f"{LINKS_PATH}?nonce={nonce}")
             reports = link_reports.decode(answer, nonce, keyring(self._settings).accepted)
         except (OSError, Malformed):
             reports = ()
@@ -69,14 +73,22 @@ class LinkClient:
             return known
         return min((address for address, _ in resolved(host, 0, LOOKUP_SECONDS)), key=lambda address: ":" in address)
 
+    def _get(self, address: str, port: int, path: str) -> str:
+        """Return the body of a supervisor's answer, whatever its status is. Raises OSError.
 
-def _get(address: str, port: int, path: str) -> str:
-    """Return the body of a supervisor's answer, whatever its status is. Raises OSError."""
-    with Timed(socket.AF_INET6 if ":" in address else socket.AF_INET) as connection:
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
-        connection.settimeout(CONNECT_SECONDS)
-        connection.connect((address, port))
-        connection.allow(ANSWER_SECONDS)
-        connection.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
-        with connection.makefile("rb") as answer:
-            return answer.read(codec.VALUE_LIMIT_BYTES).partition(b"\r\n\r\n")[2].decode(errors="replace")
+        If the connection opens and the answer does not arrive, the next request uses the other size of segments.
+        """
+        is_tiny = time.monotonic() < self._tiny_until.get(address, 0.0)
+        with Timed(socket.AF_INET6 if ":" in address else socket.AF_INET) as connection:
+            segment_bytes = TINY_SEGMENT_BYTES if is_tiny else SEGMENT_BYTES
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, segment_bytes)
+            connection.settimeout(CONNECT_SECONDS)
+            connection.connect((address, port))
+            connection.allow(ANSWER_SECONDS)
+            try:
+                connection.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+                with connection.makefile("rb") as answer:
+                    return answer.read(codec.VALUE_LIMIT_BYTES).partition(b"\r\n\r\n")[2].decode(errors="replace")
+            except TimeoutError:
+                self._tiny_until[address] = 0.0 if is_tiny else time.monotonic() + TINY_SECONDS
+                raise

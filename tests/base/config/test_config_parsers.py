@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import pytest
 
-from rmqcluster.base.config.parse import boolean, duration, size
+from rmqcluster.base.config.parse import boolean, duration, node_pairs, size
 from tests.base.config.config_rig import accepted
 
 SEEDS = range(20)
@@ -27,6 +27,7 @@ def typed(chance: random.Random, text: str) -> str:
         (duration, "500ms", 0.5),
         (duration, "0.1", 0.1),
         (duration, "2d", 172_800),
+        (node_pairs, "r@a/r@b, r@c.example/r@a", (("r@a", "r@b"), ("r@c.example", "r@a"))),
     ],
 )
 def test_what_people_type(parser, text: str, value: float):
@@ -36,7 +37,8 @@ def test_what_people_type(parser, text: str, value: float):
 @pytest.mark.parametrize(
     ("parser", "text"),
     [
-        *((parser, text) for parser in (boolean, size, duration) for text in NEVER),
+        *((parser, text) for parser in (boolean, size, duration, node_pairs) for text in NEVER),
+        *((node_pairs, text) for text in ("a/b", "r@a", "r@a/r@a", "r@a/r@b/r@c", "r@a/r@b,", "r@a,r@b")),
         *((boolean, text) for text in ("2", "ye", "yes no", "none")),
         *((size, text) for text in ("1.5", "1,5G", "G", "1G512M", "50%", "5s", "1iB")),
         *((duration, text) for text in ("1m30", "1:30", "30m1h", "1m1m", "m", "5MB", "1 month", "1 5s")),
@@ -44,7 +46,7 @@ def test_what_people_type(parser, text: str, value: float):
     ids=lambda one: str(getattr(one, "__name__", one))[:12],
 )
 def test_what_is_ambiguous_is_refused_with_what_is_allowed(parser, text: str):
-    with pytest.raises(ValueError, match=r"^(yes or no|a size like|a duration like)"):
+    with pytest.raises(ValueError, match=r"^(yes or no|a size like|a duration like|pairs of two)"):
         parser(text)
 
 

@@ -25,7 +25,9 @@ from tests.support.builders.rule_builder import (
     NOW,
     POLICY,
     READY,
+    SEES_NOBODY,
     STOPPING,
+    TOGETHER,
     A,
     B,
     C,
@@ -164,6 +166,66 @@ def test_the_links_to_a_dead_host_are_no_fault() -> None:
     links = replace(links, made_after={**links.made_after, C: NOW - 11.0})
 
     assert limping.findings(with_links(links, store=None)) is None
+
+
+def unheard_c(kind, *, has_connected):
+    """Return what member a sees once c's last report is old."""
+    bad_link = Link(C, PORT, kind, is_sound=False, loss_percent=70, has_connected=has_connected)
+    links = reports(a={"links": (Link(B, PORT), bad_link)}, b={"links": (Link(A, PORT), bad_link)})
+    return with_links(replace(links, made_after={**links.made_after, C: NOW - 30.0}), store=None)
+
+
+@pytest.mark.parametrize("kind", [FaultKind.LARGE_PACKETS_LOST, FaultKind.LOSSY])
+def test_what_the_others_measure_names_a_member_that_is_not_heard(kind) -> None:
+    o = unheard_c(kind, has_connected=True)
+    findings = limping.findings(o)
+
+    assert [fault.nodes for fault in findings.faults] == [(A, C), (B, C)]
+    assert (findings.limping, findings.drainable) == (C, ())
+    assert f"{C} is not heard" in findings.obstacle
+    assert admission(o, is_ready=True) is ProxyAdmission.OPEN
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_connected"), [(FaultKind.LOSSY, False), (FaultKind.NO_ANSWER, True)], ids=["stopped", "just died"]
+)
+def test_a_member_that_is_not_heard_and_takes_no_connection_is_only_lost(kind, has_connected) -> None:
+    assert limping.findings(unheard_c(kind, has_connected=has_connected)) is None
+
+
+def hears_nobody(*bad_links, kind=FaultKind.LARGE_PACKETS_LOST, **own):
+    return with_links(reports(*bad_links, kind=kind, a=own, b=None, c=None), store=None, view=SEES_NOBODY)
+
+
+@pytest.mark.parametrize(
+    ("o", "expected"),
+    [
+        (hears_nobody(*BOTH_LINKS_OF_A), ProxyAdmission.DISCONNECT),
+        (hears_nobody(*BOTH_LINKS_OF_A, kind=FaultKind.NO_ANSWER), ProxyAdmission.DISCONNECT),
+        (limps().but(store=None, view=SEES_NOBODY), ProxyAdmission.DISCONNECT),
+        (hears_nobody(*BOTH_LINKS_OF_A, **ONLY_COPY), ProxyAdmission.NO_NEW_CLIENTS),
+        (hears_nobody(*BOTH_LINKS_OF_A, needs=None), ProxyAdmission.NO_NEW_CLIENTS),
+        (limps(a=ONLY_COPY).but(store=None, view=SEES_NOBODY), ProxyAdmission.NO_NEW_CLIENTS),
+        (hears_nobody(*BOTH_LINKS_OF_A).but(view=TOGETHER), ProxyAdmission.NO_NEW_CLIENTS),
+        (hears_nobody({A, B}), ProxyAdmission.OPEN),
+        (hears_nobody(), ProxyAdmission.OPEN),
+        (with_links(reports(*BOTH_LINKS_OF_A, {B, C}), store=None, view=SEES_NOBODY), ProxyAdmission.OPEN),
+    ],
+    ids=[
+        "stranded",
+        "cut off",
+        "limping",
+        "stranded with an only copy",
+        "its queues are not read",
+        "limping with an only copy",
+        "its broker still sees the others",
+        "one link is sound",
+        "the others are only busy",
+        "all share the fault",
+    ],
+)
+def test_without_redis_its_links_decide_whether_it_gives_up_its_clients(o, expected) -> None:
+    assert admission(o, is_ready=True) is expected
 
 
 def test_506_its_leaders_move_before_its_broker_stops_and_is_killed() -> None:

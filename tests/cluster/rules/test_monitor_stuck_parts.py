@@ -18,12 +18,15 @@ from rmqcluster.cluster.core.queues.facts import (
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.temporary import StrandedQueues
 from rmqcluster.cluster.core.remarks import NoteKind
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MONITOR_RULES
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.store.fields import REMARK_LIMIT
 from tests.cluster.rules.repair_builder import KNOWN, UNTRACKED, USED_UP, notes_of, status_of
 from tests.cluster.rules.rule_checks import fires
+from tests.support.builders.link_builder import reports
 from tests.support.builders.monitor_builder import holder
-from tests.support.builders.rule_builder import ALL, NOW, A, B, C, member, operation, queue, report
+from tests.support.builders.rule_builder import ALL, KNOWS_ALL, NOW, A, B, C, member, operation, queue, report
 from tests.support.builders.status_builder import said, status, store
 
 GIB = 2**30
@@ -68,6 +71,16 @@ def test_874_repairs_a_part_without_the_operator(part, kind):
     assert fires(874, seeing(part), act.StartOperation).actions[0].kind is kind
     assert status_of(seeing(part)).next == (NoteKind.REPAIR_DUE.follows,)
     assert not status_of(seeing(part)).do
+
+
+@pytest.mark.parametrize("part", REPAIR_OF)
+def test_873_across_a_bad_link_only_what_needs_no_other_member_is_repaired(part):
+    o = seeing(part).but(disk=KNOWS_ALL, links=reports({B, C}))
+
+    if part in (VHOST, LISTENER, REPLICA):
+        assert fires(874, o, act.StartOperation).actions[0].kind is REPAIR_OF[part]
+    else:
+        assert decide(MONITOR_RULES, o).rule == 873
 
 
 def test_stopped_shovels_are_reported_and_refuse_no_client():

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from rmqcluster.base.config.parse import node_pairs
 from rmqcluster.cluster.control import guards, plans
 from rmqcluster.cluster.core import limping
 from rmqcluster.cluster.core.links import REDIS, FaultKind, Link, Needs
@@ -48,6 +49,18 @@ def test_the_command_that_is_offered_during_a_pause_is_not_refused() -> None:
     assert seen.do[-1].endswith(f"drain {C}")
     assert plans.drain(reading, C).refusal is None
     assert f"depend on {C}" in plans.drain(reading, B).refusal
+
+
+def test_a_lossy_link_that_is_only_named_can_be_accepted() -> None:
+    def advice(kind, **changes):
+        seen = status(c_without_redis(reports(*LINKS_OF_C, kind=kind, loss_percent=36, **changes)))
+        return [step for step in seen.do if "RMQCLUSTER_ACCEPTED_LINKS" in step]
+
+    [step] = advice(FaultKind.LOSSY, b={"may_set_aside": False})
+
+    assert node_pairs(step.partition(" add ")[2].split()[0]) == ((A, C), (B, C))
+    assert not advice(FaultKind.LARGE_PACKETS_LOST, b={"may_set_aside": False})
+    assert not advice(FaultKind.LOSSY)
 
 
 def test_only_a_plan_that_names_the_stop_consents_to_it() -> None:

@@ -6,9 +6,10 @@ from unittest.mock import Mock
 import pytest
 
 from rmqcluster.cluster.core.link_measures import Round
+from rmqcluster.cluster.core.links import FaultKind
 from rmqcluster.supervisor.agent.link_watch import LinkWatch
 from tests.support.builders.link_builder import PORT, reports, with_links
-from tests.support.builders.rule_builder import NOW, SEES_NOBODY, TOGETHER, B, committed, member
+from tests.support.builders.rule_builder import NOW, SEES_NOBODY, TOGETHER, A, B, C, committed, member
 
 SUPERVISOR_PORT = 15680
 
@@ -89,3 +90,29 @@ def test_the_queues_are_read_for_a_member_that_is_too_starved_to_be_heard(view, 
     watch.step()
 
     assert network.needs.call_count == readings
+
+
+@pytest.mark.parametrize(
+    ("accepted", "probes", "fault"),
+    [
+        ((B, A), Round(16, 10, 0.001, 0.001), ""),
+        ((B, C), Round(16, 10, 0.001, 0.001), FaultKind.LOSSY),
+        ((A, B), Round(16, 10, 0.001, lost_large=True), FaultKind.LARGE_PACKETS_LOST),
+        ((A, B), Round(16, 0), FaultKind.NO_ANSWER),
+    ],
+    ids=["its loss", "another link's loss", "no large packet passes", "a cut"],
+)
+def test_any_members_settings_accept_the_loss_of_a_link_and_nothing_else(accepted, probes, fault) -> None:
+    network = Mock(fetch=lambda *_: None, probe=Mock(return_value=probes))
+    clock = Mock(monotonic=Mock(return_value=NOW))
+    watch = LinkWatch(network, clock, lambda call: call(), Mock(percent=0), None)
+    store = committed(member(B, http=f"b:{SUPERVISOR_PORT}"))
+    watch.follow(with_links(reports(c={"accepted_links": (accepted,)}), store=store, view=SEES_NOBODY))
+
+    for _ in range(14):
+        clock.monotonic.return_value += 4
+        watch.step()
+
+    [link] = watch.view().reports[A].links
+    assert (link.fault, link.is_sound, link.has_connected) == (fault, not fault, bool(probes.answered))
+    assert link.loss_percent > 25
