@@ -58,6 +58,16 @@ def test_all_members_get_clients_while_none_passes_its_probe(scene):
     assert scene.served() == 6
 
 
+def test_all_members_get_and_keep_clients_while_all_are_stranded(scene):
+    scene.members[1].admission = ProxyAdmission.DISCONNECT
+    scene.members[2].admission = ProxyAdmission.NO_NEW_CLIENTS
+    scene.proxy.await_open(3)
+    scene.members[3].admission = ProxyAdmission.DISCONNECT
+    scene.proxy.await_open(1, 2, 3)
+
+    assert scene.served() == 6
+
+
 def test_a_member_without_a_majority_loses_its_clients_once_the_others_have_dropped_it(scene):
     scene.members[3].admission = ProxyAdmission.DISCONNECT
     scene.await_questions(2)
