@@ -7,7 +7,6 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 from collections.abc import Iterator
 
 from rmqcluster.base.commands import UP, Advice, Command
-from rmqcluster.base.config.table import ACCEPTED_LINKS
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.links import REDIS, FaultKind, LinkFault
 from rmqcluster.cluster.status.picture import Note, Picture
@@ -67,7 +66,7 @@ def _acceptance(faults: tuple[LinkFault, ...]) -> str:
     if not links:
         return ""
     addition = ",".join(links) if len(links) <= LINKS_LISTED_MAX else f"each lossy link, such as {links[0]},"
-    return Advice(f"if clients work well, accept the loss: add {addition} to {ACCEPTED_LINKS.name}, and run: ", UP)
+    return Advice(f"if clients work well, accept the loss: add {addition} to RMQCLUSTER_ACCEPTED_LINKS, and run: ", UP)
 
 
 def _outlook(picture: Picture) -> Note:
