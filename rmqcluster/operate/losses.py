@@ -208,4 +208,9 @@ def _notes(view: StoreView, gone: frozenset[str]) -> list[str]:
     holder = view.announcements.get(view.lease.node) if view.lease is not None else None
     if holder is None:
         return []
-    return [*map(str, holder.notes), *(str(blocker) for blocker in holder.findings if blocker.node in gone)]
+    counts = (
+        f"the queues with their only copy on {member.node} held {member.messages} message{'s' * (member.messages != 1)}"
+        for member in (holder.single_copies.by_member if holder.single_copies is not None else ())
+        if member.node in gone and member.messages
+    )
+    return [*map(str, holder.notes), *(str(blocker) for blocker in holder.findings if blocker.node in gone), *counts]

@@ -273,7 +273,6 @@ class Status:
 
     def as_json(self) -> dict[str, object]:
         """Return the status as JSON. Users rely on these keys and their order, and on null for what is unknown."""
-        copies = self.single_copies
         return {
             "verdict": self.verdict.value,
             "reasons": list(self.reasons),
@@ -295,7 +294,7 @@ class Status:
             "operation": asdict(self.operation) if self.operation else None,
             "change": self.change,
             "lacking": self.lacking,
-            "single_copies": copies and asdict(copies) | {"largest": list(copies.largest)},
+            "single_copies": self.single_copies and _single_copies_json(self.single_copies),
             **warnings_json(self.workload, self.operator_shell),
             "proxies": self.proxies and asdict(self.proxies),
             "tasks": self.tasks.report and self.tasks.report.state.value,
@@ -305,3 +304,7 @@ class Status:
             "clients": self.claims.as_json(),
             "progress": [asdict(work) | {"text": progress_line(work)} for work in self.progress],
         }
+
+
+def _single_copies_json(copies: SingleCopies) -> dict[str, object]:
+    return asdict(copies) | {"largest": list(copies.largest), "by_member": list(map(asdict, copies.by_member))}

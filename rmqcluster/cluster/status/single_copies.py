@@ -49,9 +49,19 @@ def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
 def _in_words(copies: SingleCopies, is_alone: bool) -> str:
     """Say how many queues have only one copy, why, how many messages they hold, and which are the largest."""
     queues = "1 durable queue has" if copies.queues == 1 else f"{copies.queues} durable queues have"
-    messages = f"{'at least ' * bool(copies.uncounted)}{copies.messages} message{'s' * (copies.messages != 1)}"
     cause = "the cluster has one member" if is_alone else _kinds(copies)
-    return f"{queues} one copy only ({cause}), with {messages}: {largest_in_words(copies)}"
+    return f"{queues} one copy only ({cause}), with {_messages(copies)}: {largest_in_words(copies)}"
+
+
+def _messages(copies: SingleCopies) -> str:
+    """Say how many messages the queues hold, as far as that is known while some are down."""
+    total = copies.messages + (copies.last_counted or 0)
+    messages = f"{total} message{'s' * (total != 1)}"
+    if not copies.uncounted:
+        return messages
+    if copies.last_counted is not None:
+        return f"{messages} at the last count"
+    return f"at least {messages}" if total else "an unknown number of messages"
 
 
 def largest_in_words(counted: SingleCopies) -> str:

@@ -32,7 +32,7 @@ from rmqcluster.cluster.core.model import (
 from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
-from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
+from rmqcluster.cluster.core.queues.single_copies import MemberCount, OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remark_parts import RemarkPart
 from rmqcluster.cluster.core.risks import LastBackup
 
@@ -201,10 +201,11 @@ _each_short_text = each(partial(text, characters=_SHORT_CHARACTERS))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
 _commands = each(text, REMARKS_LIMIT)
 remark_parts = each(record(RemarkPart, {word: "kind", text: "text"}))
+_member_count = record(MemberCount, {node: "node", number: "messages"})
 _single_copies = record(
     SingleCopies,
     {number: "queues classic messages uncounted on_purpose", _short_texts: "largest"},
-    {number: "plugin_rows"},
+    {number: "plugin_rows last_counted", each(_member_count): "by_member"},
 )
 _plugin_table = record(
     PluginTable,

@@ -267,6 +267,7 @@ class Agent:
         """
         memory = self.memory
         parts = self._parts
+        self._follow_single_copies(observation)
         memory.was_registered = registered = evidence.registers(observation)
         troubles = announcing.troubles(
             observation, decision, [self.trouble, self.name_trouble(), *memory.failing_acts(observation.now)]
@@ -302,6 +303,13 @@ class Agent:
         parts.prober.settled = is_calm
         return announcement
 
+    def _follow_single_copies(self, observation: Observation) -> None:
+        """Remember what another lease holder has counted, since its own queues cannot be counted once it is down."""
+        lease = observation.store.lease if observation.store is not None else None
+        holder = evidence.others(observation).get(lease.node) if lease is not None else None
+        if holder is not None and holder.single_copies is not None:
+            self._single_copies = holder.single_copies
+
     def _follow_copies(self, observation: Observation) -> tuple[WorkProgress, ...]:
         """Return the progress of the copies. The lease holder follows them, and so does a member that retires."""
         if observation.lease_since is None and observation.busy != OperationKind.RETIRE:
@@ -333,7 +341,7 @@ class Agent:
             self._last_backup = (
                 None if backup_at is None else LastBackup(backup_at, observation.policy.backup_overdue_hours)
             )
-            self._single_copies = single_copies.count(observation.queues)
+            self._single_copies = single_copies.count(observation.queues, self._single_copies)
             self._plugin_data = plugin_data.announced(observation.queues.plugin_data)
         return self._conversions.notes(observation, (*repairs.notes(observation, self._diagnoses), *self._queue_notes))
 

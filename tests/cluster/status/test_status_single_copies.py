@@ -14,13 +14,15 @@ from rmqcluster.cluster.core.model import Policy
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.notes import in_words
 from rmqcluster.cluster.core.queues.on_purpose import PARAMETER, is_classic_on_purpose
-from rmqcluster.cluster.core.queues.single_copies import SingleCopies, count
+from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
+from rmqcluster.cluster.core.queues.single_copies import MemberCount, SingleCopies, count, only_on
 from rmqcluster.cluster.status.model import Sources, Verdict
 from rmqcluster.cluster.status.queue_problems import queues_of
 from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.cluster.status.text import status_text
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.deploy.rollout.survey import from_json, survey_of
+from rmqcluster.operate.losses import losses
 from rmqcluster.supervisor.api.metrics import metrics_text
 from rmqcluster.supervisor.api.page.document import page_html
 from tests.support.builders.status_builder import ALL, REBALANCE, A, B, C, said, status, store, view, without_c
@@ -82,7 +84,8 @@ def test_text_json_page_and_metrics_show_them_and_it_stays_healthy():
     assert (found.lacking, found.not_whole) == (shown().lacking, shown().not_whole)
     assert all(part in status_text(found) for part in (line, CONVERT, "add_member"))
     counted = {"queues": 5, "classic": 4, "messages": 307, "uncounted": 0, "on_purpose": 1, "largest": names}
-    assert found.as_json()["single_copies"] == counted | {"plugin_rows": 0}
+    remembered = {"last_counted": None, "by_member": [{"node": A, "messages": 307}]}
+    assert found.as_json()["single_copies"] == counted | {"plugin_rows": 0} | remembered
     page = page_html(found, A, (), 15, 0, outside=False)
     assert f"<code>{CONVERT}</code>" in page
     assert "307 messages: shop mail, /fog spool, shop &lt;b&gt;" in page
@@ -102,6 +105,68 @@ def test_other_trouble_comes_first_and_messages_that_are_down_are_unknown():
     assert CONVERT not in str(found.do)
     assert len(samples(found)) == 1
     assert CONVERT not in str(shown(MAIL, operation=REBALANCE).do)
+
+
+ON_C = classic("orders", leader=C, messages=100)
+COUNTED = count(QueueReport((ON_C,), ALL, ALL))
+C_IS_DOWN = QueueReport((replace(ON_C, messages=0),), ALL, ALL - {C})
+
+
+def while_c_is_down(copies):
+    reading = without_c()
+    announced = said(A, view=view(A, B), single_copies=copies)
+    return replace(reading, announcements={**reading.announcements, A: announced})
+
+
+@pytest.mark.parametrize(
+    ("earlier", "words"),
+    [
+        (COUNTED, "with 100 messages at the last count: shop orders"),
+        (count(C_IS_DOWN, COUNTED), "with 100 messages at the last count: shop orders"),
+        (None, "with an unknown number of messages: shop orders"),
+        (SingleCopies(queues=1, classic=1, messages=100), "with an unknown number of messages: shop orders"),
+    ],
+    ids=["just lost", "still down", "never counted", "counted by an earlier release"],
+)
+def test_the_queues_of_a_member_that_is_down_keep_their_last_count(earlier, words):
+    found = status(while_c_is_down(count(C_IS_DOWN, earlier)))
+
+    assert found.notes[-1].endswith(words)
+    assert len(samples(found)) == 1  # the metric has only what is counted now
+
+
+def test_a_replica_that_is_down_stays_named_and_is_added_to_the_others():
+    spool = replace(replicated("spool", {C}, messages=100), leader=C)
+    others = tuple(classic(name, messages=1) for name in "abcd")
+    earlier = count(QueueReport((spool, *others), ALL, ALL))
+    copies = count(QueueReport((replace(spool, leader=None, messages=0), *others), ALL, ALL - {C}), earlier)
+
+    assert "with 104 messages at the last count: /fog spool, shop a" in status(while_c_is_down(copies)).notes[-1]
+
+
+@pytest.mark.parametrize(
+    "part", [DownPart(C, PartKind.VHOST, state) for state in (PartState.STOPPED, PartState.UNKNOWN)]
+)
+def test_a_member_that_runs_but_cannot_be_counted_does_not_seem_empty(part):
+    just_before = count(replace(C_IS_DOWN, running=ALL, down_parts=(part,)), COUNTED)
+
+    assert count(C_IS_DOWN, just_before).last_counted == 100
+
+
+def test_the_last_count_ends_when_the_member_returns_or_its_queues_are_gone():
+    remembered = count(C_IS_DOWN, COUNTED)
+    returned = count(replace(C_IS_DOWN, running=ALL), remembered)
+
+    assert (returned.last_counted, returned.by_member) == (None, (MemberCount(C, 0),))
+    assert count(replace(C_IS_DOWN, queues=()), remembered) == SingleCopies()
+
+
+def test_a_plan_that_gives_the_member_up_has_its_last_count():
+    reading = while_c_is_down(count(C_IS_DOWN, COUNTED))
+    announced = replace(reading.announcements[A], only_copies=(only_on(C_IS_DOWN, C),))
+    reading = replace(reading, announcements={**reading.announcements, A: announced})
+
+    assert f"only copy on {C} held 100 messages" in losses(None, reading, frozenset({C})).sentences[0]
 
 
 def test_one_member_is_told_why_and_given_no_command():

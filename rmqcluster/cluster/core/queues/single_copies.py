@@ -3,15 +3,25 @@
 The lease holder announces the results, so that `status` and `replace` can warn the operator.
 """
 
+from collections import Counter
 from dataclasses import dataclass
 
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, dies_with
+from rmqcluster.cluster.core.queues.parts import PartKind, PartState
 
 HELPER_PREFIX = "rmqcluster."  # begins the names of rmqcluster's own queues
 NAMED_MAX = 4
 LABEL_CHARACTERS = 80  # limited, because the labels are sent with every announcement
 LABELS_MAX = 10
+
+
+@dataclass(frozen=True, slots=True)
+class MemberCount:
+    """How many messages one member's queues with one copy held when they were last counted."""
+
+    node: str
+    messages: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +38,8 @@ class SingleCopies:
     on_purpose: int = 0
     largest: tuple[str, ...] = ()  # the labels of those with the most messages, such as "shop mail"
     plugin_rows: int = 0  # rows with one copy in the tables of plugins, retained MQTT messages included
+    last_counted: int | None = None  # the messages that the `uncounted` queues had before; None if that is unknown
+    by_member: tuple[MemberCount, ...] = ()  # a member that is down keeps its last count
 
 
 def has_one_copy(queue: QueueFacts) -> bool:
@@ -40,21 +52,60 @@ def has_one_copy(queue: QueueFacts) -> bool:
     return len(queue.members) == 1 if queue.is_replicated else not queue.mirrored
 
 
-def count(report: QueueReport) -> SingleCopies:
-    """Summarise the queues and the plugins' data that have only one copy."""
+def count(report: QueueReport, earlier: SingleCopies | None = None) -> SingleCopies:
+    """Summarise the queues and the plugins' data that have only one copy.
+
+    What cannot be counted on a member that is down is taken from the `earlier` summary.
+    """
+    earlier = earlier or SingleCopies()
+
+    def rank(queue: QueueFacts) -> tuple[int, int, str]:
+        """Put the largest first. One that is down only seems empty, so it keeps its place among those named."""
+        stays_named = queue.leader not in report.running and _short_label(queue) in earlier.largest
+        place = earlier.largest.index(_short_label(queue)) if stays_named else NAMED_MAX
+        return place, -_held(queue), queue.label
+
     single = [queue for queue in report.queues if has_one_copy(queue)]
-    unmarked = sorted(
-        (queue for queue in single if not queue.on_purpose), key=lambda queue: (-_held(queue), queue.label)
-    )
+    unmarked = sorted((queue for queue in single if not queue.on_purpose), key=rank)
+    uncounted = [queue for queue in unmarked if queue.leader not in report.running]
+    away = {_home(queue) for queue in uncounted}
+    counts = _counts_by_member(unmarked, away | _unread(report), earlier)
+    # The count of a running member would include its other queues, which are in `messages` already.
+    is_remembered = bool(away) and away <= counts.keys() - report.running
     return SingleCopies(
         queues=len(unmarked),
         classic=sum(not queue.is_replicated for queue in unmarked),
         messages=sum(map(_held, unmarked)),
-        uncounted=sum(queue.leader not in report.running for queue in unmarked),
+        uncounted=len(uncounted),
         on_purpose=len(single) - len(unmarked),
-        largest=tuple(printable(queue.label, LABEL_CHARACTERS) for queue in unmarked[:NAMED_MAX]),
+        largest=tuple(map(_short_label, unmarked[:NAMED_MAX])),
         plugin_rows=sum(table.rows or 0 for table in report.plugin_data.single_copies),
+        last_counted=sum(counts[node] for node in away) if is_remembered else None,
+        by_member=tuple(MemberCount(node, messages) for node, messages in sorted(counts.items())),
     )
+
+
+def _counts_by_member(queues: list[QueueFacts], uncountable: set[str], earlier: SingleCopies) -> dict[str, int]:
+    """Sum up each member's messages. One that is `uncountable` keeps its earlier count, or has none."""
+    counts: Counter[str] = Counter()
+    for queue in queues:
+        counts[_home(queue)] += _held(queue)
+    kept = {member.node: member.messages for member in earlier.by_member if member.node in uncountable}
+    return {node: messages for node, messages in counts.items() if node not in uncountable} | kept
+
+
+def _unread(report: QueueReport) -> set[str]:
+    """Return the running members whose queues may only seem empty, as just before a broker is seen to be down."""
+    return {part.node for part in report.down_parts if part.kind is PartKind.VHOST or part.state is PartState.UNKNOWN}
+
+
+def _home(queue: QueueFacts) -> str:
+    """Return the member that has the queue's only copy, or "" if that is unknown."""
+    return min(queue.members) if queue.is_replicated else queue.leader or ""
+
+
+def _short_label(queue: QueueFacts) -> str:
+    return printable(queue.label, LABEL_CHARACTERS)
 
 
 def _held(queue: QueueFacts) -> int:
