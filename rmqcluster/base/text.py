@@ -29,6 +29,12 @@ def quoted(output: str, lines: int) -> str:
     return "\n".join([f"  | {line}" for line in plain.splitlines() if line.strip()][-lines:])
 
 
+def listed(names: tuple[str, ...], limit: int = 4) -> str:
+    """Join the first `limit` names, and say how many more there are, as in "a, b, c, d and 2 more"."""
+    rest = f" and {len(names) - limit} more" if len(names) > limit else ""
+    return ", ".join(names[:limit]) + rest
+
+
 def is_node_name(text: object) -> bool:
     """Tell whether a value is a node name that is safe to use in a Redis key, an argument or a line of output."""
     return isinstance(text, str) and len(text) <= NAME_LIMIT and NODE_NAME.fullmatch(text) is not None

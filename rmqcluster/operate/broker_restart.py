@@ -10,15 +10,16 @@ from rmqcluster.base.commands import STATUS
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import Say
 from rmqcluster.broker.erlang import json_answer
-from rmqcluster.broker.replicas import inspection
+from rmqcluster.broker.replicas import federation, inspection
 from rmqcluster.cluster.control import guards, members
 from rmqcluster.cluster.control.request import check_free_soon, refuse
+from rmqcluster.cluster.core import stop_costs
 from rmqcluster.cluster.core.evidence import majority_of
 from rmqcluster.cluster.core.model import BrokerPhase, StoreView
 from rmqcluster.cluster.core.operations import OperationKind
-from rmqcluster.cluster.core.queues.facts import QueueReport, critical_without
+from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.part_faults import HALT_SOON
-from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, RmqclusterError
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.command_record import CommandRecord
@@ -60,16 +61,23 @@ def consequences(view: StoreView, node: str) -> tuple[str, ...]:
     )
 
 
+def federation_costs(session: Session, node: str) -> tuple[str, ...]:
+    """List what the restart would cost federated exchanges. That refuses nothing, since the broker may hang."""
+    try:
+        links = federation.surveyed(_evaluator(session)(node, federation.SURVEY, federation.DEADLINE_SECONDS))
+    except CommandFailed:
+        return ("Whether it runs federation links that would lose messages could not be read.",)
+    costs = stop_costs.costs(node, has_unnamed_links=federation.are_unnamed(links))
+    return tuple(f"WARNING: {cost.text}" for cost in costs)
+
+
 def why_wait(report: QueueReport, node: str) -> str | None:
     """Name the queues that need this member only until their other replicas have caught up, or return None.
 
     A queue that would need it even then is no reason to wait.
     """
-    always_needed = critical_without(report, node, in_the_end=True)
-    needed_now = tuple(label for label in critical_without(report, node) if label not in always_needed)
-    if not needed_now:
-        return None
-    return f"{node} is needed by {listed(needed_now)}: try again when their other replicas have caught up"
+    cost = stop_costs.obstacle(Stop.RESTART_BROKER, stop_costs.costs(node, report))
+    return cost.text if cost else None
 
 
 def _evaluator(session: Session) -> Evaluate:

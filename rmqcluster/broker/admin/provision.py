@@ -217,6 +217,9 @@ class Provisioner:
         self.await_end = acts.await_end
         self._settling = Retry(SETTLE_SECONDS, _POLL_SECONDS, sleep=sleep, monotonic=monotonic)
 
+    def has_unnamed_links(self) -> bool:
+        return self._ctl.replicas.has_unnamed_links()
+
     def glance_at_queues(self) -> QueueReport:
         """Inspect only the replicated queues, in one look. One that is being declared or deleted may seem broken."""
         return self._ctl.replicas.look_at_replicas()

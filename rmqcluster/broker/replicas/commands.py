@@ -246,6 +246,10 @@ class Replicas:
         """
         self._tools.eval_json(_TRANSFER_LEADERS, deadline_seconds=seconds)
 
+    def has_unnamed_links(self) -> bool:
+        """Tell whether this member runs links of federated exchanges in a cluster that has no name."""
+        return federation.are_unnamed(federation.read_links(self._tools.read_json))
+
     def drain(self) -> tuple[str, ...]:
         """Put this member into maintenance mode, and return the streams that it may still lead.
 

@@ -10,10 +10,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.base.commands import Advice, Command
 from rmqcluster.broker.erlang import called, function, json_answer, json_call
-from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK
-from rmqcluster.errors import CommandFailed, OperationRefused
+from rmqcluster.cluster.core import stop_costs
+from rmqcluster.cluster.core.stop_costs import Stop
+from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 15.0
 STOP_DELAY_MS = 2000  # the longest that the links may delay a stop
@@ -24,7 +24,8 @@ _BEFORE_DRAIN = json_answer(called(_KEEP_QUEUES, _EXCHANGE_LINKS, "false"))
 _KEEP_IN_STOP = called(_KEEP_QUEUES, _EXCHANGE_LINKS, "true")
 BEFORE_STOP = json_answer(_KEEP_IN_STOP)
 GUARD_SIGTERM = called(function("node/before_sigterm"), f"fun() -> {_KEEP_IN_STOP} end", STOP_DELAY_MS)
-SURVEY = json_answer(called(function("federation/survey")))
+SURVEY_LINKS = function("federation/survey")
+SURVEY = json_answer(called(SURVEY_LINKS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,12 +44,21 @@ def surveyed(answer: Any) -> ExchangeLinks | None:
     return None if answer is None else ExchangeLinks(**answer)
 
 
-def movable_links(read_json: Callable[..., object], node: str) -> ExchangeLinks | None:
-    """Read the links of the member `node`. Raises OperationRefused if they would lose messages by moving away."""
-    links = surveyed(read_json(SURVEY, deadline_seconds=DEADLINE_SECONDS))
-    if links and not links.is_named:
-        problem = f"the federation links on {node} would lose messages on another member, as the cluster has no name"
-        raise OperationRefused(Advice(f"{problem}. For the remedy, type: ", Command("doctor")), code=FEDERATION_AT_RISK)
+def are_unnamed(links: ExchangeLinks | None) -> bool:
+    """Tell whether there are links whose upstream queues are named after their member, and so cannot follow them."""
+    return links is not None and not links.is_named
+
+
+def read_links(read_json: Callable[..., object]) -> ExchangeLinks | None:
+    """Read the links of this member. Raises CommandFailed."""
+    return surveyed(read_json(SURVEY, deadline_seconds=DEADLINE_SECONDS))
+
+
+def movable_links(read_json: Callable[..., object], node: str, stop: Stop = Stop.DRAIN) -> ExchangeLinks | None:
+    """Read the links of the member `node`. Raises OperationRefused if what they would lose rules out this stop."""
+    links = read_links(read_json)
+    if cost := stop_costs.obstacle(stop, stop_costs.costs(node, has_unnamed_links=are_unnamed(links))):
+        raise cost.refusal()
     return links
 
 

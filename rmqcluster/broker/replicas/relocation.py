@@ -13,6 +13,7 @@ from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
 from rmqcluster.cluster.core.placement import Steps
 from rmqcluster.cluster.core.queues import copies, facts
 from rmqcluster.cluster.core.queues.facts import QueueReport
+from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
@@ -102,7 +103,7 @@ class Relocation:
                 raise CommandFailed(f"{self._node} stays, since {placement.no_room(steps.withheld)}")
             return steps
 
-        federation.movable_links(self._tools.read_json, self._node)
+        federation.movable_links(self._tools.read_json, self._node, Stop.RETIRE)
         self._tools.eval_json(_MARK, deadline_seconds=DRAIN_SECONDS)
         # An earlier drain may have stopped the replicas.
         self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)

@@ -25,14 +25,18 @@ def restart_broker(session: Session, node: str, options: RunOptions) -> int:
     view = session.store.snapshot()
     node = resolve(node, members.known(view))
     # With --yes nobody reads the plan first, and `end_broker` inspects the queues anyway.
-    refusal = broker_restart.refusal(session, view, node, asks_queues=options.only_plan or not options.yes)
+    is_plan_read = options.only_plan or not options.yes
+    refusal = broker_restart.refusal(session, view, node, asks_queues=is_plan_read)
+    consequences = broker_restart.consequences(view, node)
+    if is_plan_read and refusal is None:
+        consequences += broker_restart.federation_costs(session, node)
 
     def apply(progress: Say) -> Printout:
         broker_restart.end_broker(session, node, progress)
         text = f"the broker of {node} ends, and its supervisor starts it again"
         return Printout(f"done: {text}. See: {STATUS}", {"outcome": "done", "node": node, "text": text})
 
-    plan = plan_printout(broker_restart.consequences(view, node), {"node": node}, refusal, options)
+    plan = plan_printout(consequences, {"node": node}, refusal, options)
     return carry_out(
         Proposal(plan, apply, f"restart {node}", [Question()], refusal, only_result_on_stdout=True), options
     )

@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from rmqcluster.cluster.core import operations, placement, repairs, upkeep
+from rmqcluster.cluster.core import operations, placement, repairs, stop_costs, upkeep
 from rmqcluster.cluster.core.actions import (
     ClaimGrowth,
     ClaimOperation,
@@ -35,7 +35,6 @@ from rmqcluster.cluster.core.model import (
     StoreView,
 )
 from rmqcluster.cluster.core.operations import (
-    TOO_FEW_REPLICAS,
     UNFINISHED,
     Operation,
     OperationKind,
@@ -46,6 +45,7 @@ from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.records import Event, Identity
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.retirement import retiring
+from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, StoreUnavailable
 from rmqcluster.supervisor.agent import operation_checks as checks
 from rmqcluster.supervisor.agent.memory import Memory
@@ -232,13 +232,13 @@ class OperationRunner:
         fails, and is retried. The record stays until this member has left.
         """
         # A stop has only a few seconds, which is not enough for a full inspection.
-        critical = queue_facts.critical_without(self._commands.glance_at_queues(), self._me)
+        cost = stop_costs.obstacle(Stop.SHUTDOWN, stop_costs.costs(self._me, self._commands.glance_at_queues()))
         asked_at = observation.stop_asked_at if observation.stop_asked_at is not None else observation.now
         seconds_left = asked_at + operations.stop_preparation_seconds(observation.policy) - self._clock.monotonic()
         if seconds_left > 0:
             self._commands.prepare_stop(seconds_left)
-        if critical:
-            raise CommandFailed(f"needed by {upkeep.listed(critical)}")
+        if cost:
+            raise CommandFailed(f"needed by {upkeep.listed(cost.labels)}")
         self._memory.stop_prepared = True
         return ""
 
@@ -252,14 +252,9 @@ class OperationRunner:
             raise OperationRefused(
                 f"{', '.join(sorted(drained))} is already in maintenance. First type: {revive_command}"
             )
-        critical = queue_facts.critical_without(report, self._me)
-        if critical:
-            all_have_two_replicas = all(len(queue.members) == 2 for queue in report.queues if queue.label in critical)
-            needed = f"{self._me} is needed by {upkeep.listed(critical)}"
-            if all_have_two_replicas and queue_facts.METADATA_STORE not in critical:
-                advice = "too few replicas to serve without it; add one, or stop it without a drain"
-                raise OperationRefused(f"{needed}: {advice}", code=TOO_FEW_REPLICAS)
-            raise OperationRefused(f"{needed}: try again when they are caught up")
+        costs = stop_costs.costs(self._me, report)
+        if cost := stop_costs.obstacle(Stop.DRAIN, costs):
+            raise cost.refusal()
         was_drained = self._memory.drained
         # Set this first, so that no leader or replica is moved here even if the drain's outcome is unknown.
         self._memory.drained = True

@@ -252,6 +252,10 @@ class Commands(Protocol):
         """Replace a replica of a quorum queue. Return the directory that keeps its old files, if it had any."""
         ...
 
+    def has_unnamed_links(self) -> bool:
+        """Tell whether this member runs links of federated exchanges in a cluster that has no name."""
+        ...
+
     def drain(self) -> tuple[str, ...]:
         """Enter maintenance. Return the streams that this member may still lead."""
         ...

@@ -4,9 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from rmqcluster.broker.replicas import federation
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
+from rmqcluster.errors import CommandFailed
 from rmqcluster.operate import broker_restart
 from tests.cli.cli_bench import NODES, OPERATION_KEY
 from tests.cli.cli_scenes import A, B, C, healthy
@@ -17,7 +19,7 @@ WHOLE = QueueFacts("/", "orders", QueueKind.QUORUM, leader=A, members=ALL, onlin
 PAIR = frozenset({A, B})
 
 
-def fake_brokers(bench, monkeypatch, queue=WHOLE, on_inspection=None, on_halt=None):
+def fake_brokers(bench, monkeypatch, queue=WHOLE, on_inspection=None, on_halt=None, survey=lambda: None):
     """Set up a healthy cluster with this queue, and return the list to which each halted node is added."""
     healthy(bench)
     for node in NODES:
@@ -31,8 +33,11 @@ def fake_brokers(bench, monkeypatch, queue=WHOLE, on_inspection=None, on_halt=No
             bench.write_heartbeat(node, broker=BrokerPhase.DOWN)
             if on_halt:
                 on_halt()
+        elif expression == federation.SURVEY:
+            return survey()
         elif on_inspection:
             on_inspection()
+        return None
 
     monkeypatch.setattr(broker_restart, "evaluator", lambda *_: evaluate)
     monkeypatch.setattr(broker_restart.inspection, "parse", lambda *_: QueueReport((queue,), ALL, ALL))
@@ -59,6 +64,25 @@ def test_a_broker_is_ended_under_the_record_unless_a_replica_has_to_catch_up(ben
     assert (code, ended) == ((0, [B]) if is_ended else (1, []))
     assert ("is needed by / orders" in errors) is not is_ended
     assert not bench.raw.exists(OPERATION_KEY)
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+def test_the_plan_names_federated_messages_that_would_be_left_behind(bench, run, monkeypatch, is_named):
+    fake_brokers(bench, monkeypatch, survey=lambda: {"count": 1, "cluster_name": B, "is_named": is_named})
+    code, plan, _ = run("restart-broker", "b", "--plan")
+
+    assert code == 0
+    assert (f"the federation links on {B} would lose messages" in plan) is not is_named
+
+
+def test_the_plan_says_so_if_the_federation_links_cannot_be_read(bench, run, monkeypatch):
+    def hang():
+        raise CommandFailed("no answer")
+
+    fake_brokers(bench, monkeypatch, survey=hang)
+    code, plan, _ = run("restart-broker", "b", "--plan")
+
+    assert (code, "could not be read" in plan) == (0, True)
 
 
 def test_a_member_lost_during_the_inspection_prevents_the_restart(bench, run, monkeypatch):
