@@ -102,6 +102,9 @@ class SimCommands:
         with self._act("rebalance", ""):
             self._takes((0.1, 2.0), self._rebalance)
 
+    def has_unnamed_links(self) -> bool:
+        return False
+
     def drain(self) -> None:
         self._process.step("commands.drain")
         self._world.checker.acts.drains(self._process)

@@ -34,7 +34,13 @@ class NeedsReader:
         answer = self._read_json(EXPRESSION)
         in_use = self._queues_in_use(answer)
         only_copy = in_use.pop(answer["node"], "")
-        return Needs(_labels_by_node(dict(answer["voters"])), printable(only_copy, LABEL_CHARACTERS), answer["clients"])
+        return Needs(
+            voters=_labels_by_node(dict(answer["voters"])),
+            only_copy=printable(only_copy, LABEL_CHARACTERS),
+            clients=answer["clients"],
+            used_copies=_labels_by_node(in_use),
+            has_unnamed_links=federation.are_unnamed(federation.surveyed(answer["links"])),
+        )
 
     def _queues_in_use(self, answer: Any) -> dict[str, str]:
         """Record this reading, and map each member to a queue in use that it alone has."""

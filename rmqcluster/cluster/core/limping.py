@@ -8,11 +8,12 @@ lost, and its links are no faults, unless its announcement or the probes show th
 import math
 from collections.abc import Iterator
 
-from rmqcluster.cluster.core import evidence
+from rmqcluster.cluster.core import evidence, stop_costs
 from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.link_measures import STALLING_PERCENT, STEADY_PERCENT
-from rmqcluster.cluster.core.links import REDIS, FaultKind, Link, LinkFault, LinkFindings, LinkReport, in_order
+from rmqcluster.cluster.core.links import REDIS, FaultKind, Link, LinkFault, LinkFindings, LinkReport, Needs, in_order
 from rmqcluster.cluster.core.model import Observation, once
+from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.cluster.core.versions import has_khepri
 
 HEARD_SECONDS = 9.0  # less than a fault takes to be named, so that a dead host is never named as one
@@ -192,17 +193,21 @@ def _explains_all(o: Observation, node: str) -> bool:
     return all(2 * link.loss_percent < worst_percent for link in _links_among(o, rest))
 
 
-def _needed_for(o: Observation, node: str) -> str:
-    """Describe a queue that is known to stop without this member, or return "" if there is none."""
-    own_needs = heard(o)[node].needs
-    if own_needs is not None and own_needs.only_copy:
-        return f"{node} has the only copy of the queue {own_needs.only_copy}, which is in use"
-    return _needed_as_voter(o, node)
-
-
-def _needed_as_voter(o: Observation, node: str) -> str:
-    voters = (voter for report in heard(o).values() if report.needs is not None for voter in report.needs.voters)
-    return next((f"the queue {label} has no majority without {node}" for voter, label in voters if voter == node), "")
+def _needed_for(o: Observation, node: str, stop: Stop = Stop.SET_ASIDE) -> str:
+    """Describe a known cost that rules out setting this member aside, or return "" if there is none."""
+    all_needs = [report.needs for report in heard(o).values() if report.needs is not None]
+    own_needs = heard(o)[node].needs if node in heard(o) else None
+    own_needs = own_needs or Needs()
+    used_copies = dict(copy for needs in all_needs for copy in needs.used_copies or ())
+    voters = dict(voter for needs in all_needs for voter in needs.voters)
+    costs = stop_costs.costs(
+        node,
+        has_unnamed_links=own_needs.has_unnamed_links,
+        only_copy=own_needs.only_copy or used_copies.get(node, ""),
+        needed_vote=voters.get(node, ""),
+    )
+    cost = stop_costs.obstacle(stop, costs)
+    return cost.text if cost else ""
 
 
 def is_drain_requested(o: Observation, node: str) -> bool:
@@ -211,7 +216,7 @@ def is_drain_requested(o: Observation, node: str) -> bool:
 
 
 def why_not_spared(o: Observation, node: str) -> str:
-    """Return why the others are not known to serve every replicated queue without this member, or "" if they are.
+    """Return why the others are not known to take over this member's replicated queues and federation links, or "".
 
     Not even the operator overrules that.
     """
@@ -232,7 +237,7 @@ def _reasons_against_sparing(o: Observation, node: str) -> Iterator[str]:
             yield f"the broker of {other} is not known to see all the others"
         elif report.needs is None:
             yield f"the queues of {other} have not been read"
-    if need := _needed_as_voter(o, node):
+    if need := _needed_for(o, node, Stop.SET_ASIDE_BY_OPERATOR):
         yield need
 
 
@@ -263,6 +268,9 @@ def _reasons_against_setting_aside(o: Observation) -> Iterator[str]:
         return
     yield _needed_for(o, node)
     yield why_not_spared(o, node)
+    for other, report in heard(o).items():
+        if report.needs is not None and report.needs.used_copies is None:
+            yield f"{other} runs an earlier release, which does not tell which queues its clients use"
     if heard(o)[node].needs is None:
         yield f"the queues of {node} have not been read"
 

@@ -7,6 +7,7 @@ have disk space for it. A *long action* is one that runs beside the supervisor's
 
 from dataclasses import replace
 
+from rmqcluster.base.text import listed as listed  # earlier releases have it here
 from rmqcluster.cluster.core import evidence, generations, limping
 from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
@@ -377,9 +378,3 @@ def _endangered(o: Observation, report: queue_facts.QueueReport, node: str) -> B
         return _waits(node, f"other replicas of {listed(critical)} to be present and caught up")
     missing = missing_replicas(o)
     return _waits(node, f"{missing} replicas of other members to be grown") if missing else None
-
-
-def listed(names: tuple[str, ...], limit: int = 4) -> str:
-    """Join the first `limit` names, and say how many more there are, as in "a, b, c, d and 2 more"."""
-    rest = f" and {len(names) - limit} more" if len(names) > limit else ""
-    return ", ".join(names[:limit]) + rest

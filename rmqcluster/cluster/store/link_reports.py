@@ -39,12 +39,17 @@ def _pair(first: Part, second: Part) -> Part:
     return read
 
 
+_labels_by_node = each(_pair(node, text))
 _link = record(
     Link,
     {word: "peer", number: "port loss_percent", text: "fault", flag: "is_sound"},
     {seconds: "small_seconds large_seconds", flag: "has_connected"},
 )
-_needs = record(Needs, {each(_pair(node, text)): "voters", text: "only_copy", number: "clients"})
+_needs = record(
+    Needs,
+    {_labels_by_node: "voters", text: "only_copy", number: "clients", maybe(_labels_by_node): "used_copies"},
+    {flag: "has_unnamed_links"},
+)
 _report = record(
     LinkReport,
     {

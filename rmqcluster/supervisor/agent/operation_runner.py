@@ -252,7 +252,7 @@ class OperationRunner:
             raise OperationRefused(
                 f"{', '.join(sorted(drained))} is already in maintenance. First type: {revive_command}"
             )
-        costs = stop_costs.costs(self._me, report)
+        costs = stop_costs.costs(self._me, report, has_unnamed_links=self._commands.has_unnamed_links())
         if cost := stop_costs.obstacle(Stop.DRAIN, costs):
             raise cost.refusal()
         was_drained = self._memory.drained

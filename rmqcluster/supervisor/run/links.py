@@ -11,7 +11,7 @@ from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process import procfs
 from rmqcluster.broker.admin.life import distribution_port
-from rmqcluster.broker.replicas.needs import read_needs
+from rmqcluster.broker.replicas.needs import NeedsReader
 from rmqcluster.cluster.core.links import Needs
 from rmqcluster.cluster.store import link_reports
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
@@ -26,7 +26,7 @@ class RealNetwork(LinkClient):
 
     def __init__(self, settings: Settings, read_json: Callable[[str], Any]) -> None:
         super().__init__(settings)
-        self._read_json = read_json
+        self._needs_reader = NeedsReader(read_json)
 
     def own_port(self) -> int | None:
         try:
@@ -36,7 +36,7 @@ class RealNetwork(LinkClient):
 
     def needs(self) -> Needs | None:
         try:
-            return read_needs(self._read_json)
+            return self._needs_reader.read()
         except CommandFailed:
             return None
 

@@ -83,6 +83,9 @@ class Broker:
             raise self.blind
         return self.report
 
+    def has_unnamed_links(self) -> bool:
+        return False
+
     def __getattr__(self, name: str) -> Callable[..., Any]:
         def command(*arguments: object) -> tuple[str, ...] | str:
             if self.fails is not None:
@@ -643,6 +646,14 @@ def test_a_member_whose_broker_refuses_the_drain_is_not_drained(monkeypatch) -> 
     monkeypatch.setattr(r.broker, "drain", refuse)
     r.run()
     assert (r.submitted[-1].code, r.memory.drained) == ("federation-at-risk", False)
+
+
+def test_a_queue_with_two_replicas_lets_no_rollout_past_the_federation_links(monkeypatch) -> None:
+    pair = frozenset({A, B})
+    r = rig(OperationKind.DRAIN, report=replace(WHOLE, queues=(queue(pair, pair),)))
+    monkeypatch.setattr(r.broker, "has_unnamed_links", lambda: True)
+    r.run()
+    assert r.submitted[-1].code == "federation-at-risk"
 
 
 def test_older_members_say_only_in_words_that_an_operation_has_to_be_repeated() -> None:
