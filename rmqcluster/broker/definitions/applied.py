@@ -25,7 +25,7 @@ from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import SIGNATURE, Signer
 from rmqcluster.base.strict_json import parse_json
-from rmqcluster.broker.definitions import rows
+from rmqcluster.broker.definitions import hashing, rows
 from rmqcluster.broker.definitions.reading import Definitions, compactor
 from rmqcluster.cluster.core.differences import MemberFiles
 from rmqcluster.errors import TooLarge
@@ -46,7 +46,7 @@ class DefinitionsSource:
 
     @property
     def fingerprint(self) -> str:
-        return rows.digest([self.definitions, self.quorum_vhosts], slow=True)
+        return rows.digest([hashing.as_written(self.definitions), self.quorum_vhosts], slow=True)
 
     def sealed(self, cookie: Secret) -> "DefinitionsSource":
         """Return a copy with digests in place of all secrets."""

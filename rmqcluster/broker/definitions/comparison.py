@@ -3,8 +3,8 @@
 The history of what was applied before tells why a row differs: either the operator has edited it, or the broker was
 changed by other means (drift). An edit is imported without asking, whereas correcting drift needs the operator's
 *consent*. Two kinds of drift need no consent: a lasting queue, exchange or binding that is missing is *lost* and
-comes back, with its vhost if necessary, and the monitoring account's rows count as edited. Rows are matched by their
-*key* (`rows.key`).
+comes back, with its vhost if necessary, as does the algorithm of a password's hash. And the monitoring account's rows
+count as edited. Rows are matched by their *key* (`rows.key`).
 """
 
 import base64
@@ -19,7 +19,7 @@ from typing import Any
 from rmqcluster.base.config.settings import MONITOR_USER, Secret
 from rmqcluster.base.text import printable
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
-from rmqcluster.broker.definitions import policy_copies, rows
+from rmqcluster.broker.definitions import hashing, policy_copies, rows
 from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE
 from rmqcluster.broker.definitions.leftovers import TAG
@@ -269,6 +269,8 @@ class _Comparison:
         row = template.row
         if section == "queues":
             return _queue_difference(template, live_row)
+        if section == "users" and hashing.is_stored_wrongly(row, live_row):
+            return _algorithm_difference(template, live_row)
         if section == "vhosts":
             default = self._default(row["name"]) if self._wanted.is_quorum(row["name"]) else None
             row = _vhost_row(row, live_row, default)
@@ -365,6 +367,19 @@ def _queue_difference(template: RowDifference, live_row: Row) -> RowDifference |
         detail = f"nothing is converted to classic; remove {TYPE} from its row, or make it quorum"
         return replace(template, action=Action.CONFLICT, detail=detail)
     return replace(template, action=Action.CONVERT, row={**template.row, "arguments": wanted}, detail=changes)
+
+
+def _algorithm_difference(template: RowDifference, live_row: Row) -> RowDifference:
+    """Return the change that lets an account log in whose hash is stored under the wrong algorithm.
+
+    Unless its row was edited, only the algorithm is corrected, so that any drift still waits for the operator.
+    """
+    algorithm = {hashing.ALGORITHM: template.row[hashing.ALGORITHM]}
+    detail = _in_words(algorithm, {hashing.ALGORITHM: live_row[hashing.ALGORITHM]})
+    if template.cause is Cause.EDIT:
+        detail = ", ".join(filter(None, (_account_changes(template, live_row), detail)))
+        return replace(template, action=Action.CHANGE, detail=detail)
+    return replace(template, action=Action.CHANGE, cause=Cause.LOST, row={**live_row, **algorithm}, detail=detail)
 
 
 def _account_changes(template: RowDifference, live_row: Row) -> str:

@@ -14,7 +14,7 @@ from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.secrets import verbatim
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_USER, monitor_password, password_hash
-from rmqcluster.broker.definitions import leftovers
+from rmqcluster.broker.definitions import hashing, leftovers
 from rmqcluster.broker.definitions.reading import SHIPPED_VHOST, Definitions
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT  # means "unlimited"
@@ -121,7 +121,7 @@ def document(settings: Settings, definitions: Definitions | None, *, hashed: boo
     sections: Definitions = definitions or {}
     reserved_users = {MONITOR_USER, "guest", *(account.name for account in settings.accounts)}
     users = [
-        {**row, "tags": _with_our_tag(row.get("tags"))}
+        {**hashing.for_import(row), "tags": _with_our_tag(row.get("tags"))}
         for row in sections.get("users", [])
         if row["name"] not in reserved_users
     ]
@@ -164,7 +164,8 @@ def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
         [account.name, account.rights, keyed_hash(settings.cookie, "account password", _as_in_its_file(account))]
         for account in settings.accounts
     ]
-    content = {"format": 3, "accounts": accounts, "definitions": definitions, "size": settings.policy.size}
+    written = hashing.as_written(definitions)
+    content = {"format": 3, "accounts": accounts, "definitions": written, "size": settings.policy.size}
     content["connections"] = as_recorded(settings).connections_max
     content["permissions"] = _permissions(settings.accounts, definitions)
     canonical = json.dumps(content, sort_keys=True, separators=(",", ":")).encode()

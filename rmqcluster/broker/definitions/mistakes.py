@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from rmqcluster.base.commands import CONVERT_ALL
 from rmqcluster.base.text import printable
+from rmqcluster.broker.definitions.hashing import IMPLIED_ALGORITHM
 from rmqcluster.broker.definitions.reading import Definitions, identity
 from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.version import as_numbers
@@ -78,7 +79,7 @@ _FIELDS: dict[str, dict[str, _Shape]] = {
     "vhosts": {"name": _NAME}
     | dict.fromkeys(("description", "tags", "metadata", "limits", "default_queue_type", "tracing"), _ANY),
     "users": {"name": _TEXT, "tags": _TAGS}
-    | dict.fromkeys(("password", "password_hash", "hashing_algorithm", "limits"), _ANY),
+    | dict.fromkeys(("password", "password_hash", "hashing_algorithm", IMPLIED_ALGORITHM, "limits"), _ANY),
     "permissions": {**_RIGHTS, "configure": _PATTERN},
     "topic_permissions": {**_RIGHTS, "exchange": _TEXT},
     "parameters": {"name": _TEXT, "vhost": _ANY, "component": _TEXT, "value": _ANY},

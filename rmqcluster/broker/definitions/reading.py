@@ -15,6 +15,7 @@ from rmqcluster.base.config import files, parse
 from rmqcluster.base.config.settings import Paths
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
+from rmqcluster.broker.definitions.hashing import IMPLIED_ALGORITHM, with_implied_algorithm
 from rmqcluster.cluster.core.upkeep import listed as listed_names
 from rmqcluster.errors import ConfigurationError
 
@@ -183,6 +184,8 @@ def _examined(document: object, vhost: str) -> tuple[Definitions | None, list[st
     if malformed:
         return None, malformed
     definitions = {name: [{**_DEFAULTS.get(name, {}), **row} for row in document[name]] for name in sections}
+    if "users" in definitions:
+        definitions["users"] = [with_implied_algorithm(row, document, IMPLIED_ALGORITHM) for row in document["users"]]
     definitions = compacted(_placed(definitions, document, vhost))
     if _STOCK_VHOST in _named_vhosts(definitions):
         definitions = with_vhost(definitions, _STOCK_VHOST)

@@ -21,6 +21,7 @@ from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, Row
 from rmqcluster.broker.definitions.exchange_types import DELAYED
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed, without_helpers
+from rmqcluster.broker.definitions.hashing import with_implied_algorithm
 from rmqcluster.broker.definitions.name_patterns import fits, sparing
 from rmqcluster.broker.http import BASIC_AUTH_SETTING, DENIED, ApiClosed, Https, ManagementClient, StatusError, api_path
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable
@@ -158,6 +159,7 @@ class SourceBroker:
             export["vhosts"] = self._rows("/api/vhosts?columns=name,description,tags,default_queue_type,metadata")
             export["bindings"] = with_keys(export["bindings"], lambda: self._rows("/api/bindings"))
             sections = {name: checked(name, map(_with_objects, export.get(name, ()))) for name in rows.SECTIONS}
+            sections["users"] = [with_implied_algorithm(row, export) for row in sections["users"]]
             nodes = checked("nodes", self._rows("/api/nodes?columns=name,enabled_plugins"))
             plugin_lists = [row.get("enabled_plugins") for row in nodes]
             plugins = sorted({name for names in plugin_lists for name in names or ()}) or None
