@@ -21,6 +21,9 @@ PolicyName = tuple[str, str, str]  # section, vhost, name
 _Pairs = Sequence[Sequence[Row]]  # each pair holds the definition of a policy and that of an operator policy
 _SECTIONS = ("policies", "parameters")  # an export lists operator policies as parameters
 _UNSET = "not set"
+_DEFAULT_DELIVERY_LIMIT = 20  # of a quorum queue, from RabbitMQ 4.0 on
+# Stands for a limit of 0 on the dead letters that a quorum queue keeps until their receivers have confirmed them.
+DEAD_LETTERS = "dead-letter-strategy"
 # What each limit does to messages, in the words of the warning.
 _CONSEQUENCES = {
     "max-length": "drops the oldest messages above that number",
@@ -29,10 +32,15 @@ _CONSEQUENCES = {
     "message-ttl": "drops messages that wait longer",
     "delivery-limit": "drops messages that are returned more often",
     "max-age": "drops older messages",
+    DEAD_LETTERS: "deletes the dead letters that have not arrived yet",
 }
 _OF_CLASSIC = ("max-length", "max-length-bytes", "expires", "message-ttl")
 # The limits that each type of queue supports.
-_KEYS = {"classic": _OF_CLASSIC, "quorum": (*_OF_CLASSIC, "delivery-limit"), "stream": ("max-length-bytes", "max-age")}
+_KEYS = {
+    "classic": _OF_CLASSIC,
+    "quorum": (*_OF_CLASSIC, "delivery-limit", DEAD_LETTERS),
+    "stream": ("max-length-bytes", "max-age"),
+}
 _AGE_SECONDS = {"Y": 365 * 86400, "M": 30 * 86400, "D": 86400, "h": 3600, "m": 60, "s": 1}  # by unit of max-age
 
 
@@ -50,8 +58,14 @@ class LowerLimit:
     @property
     def consequence(self) -> str:
         names = ", ".join(sorted(name for _, _, name in self.policies))
+        return f"the policy {names} {self.effect}"
+
+    @property
+    def effect(self) -> str:
+        """What happens to the queue, as the rest of a sentence about the cause."""
         value = f"{self.value}s" if self.key == "max-age" else self.value
-        return f"the policy {names} lowers {self.key} to {value}, which {_CONSEQUENCES[self.key]}"
+        change = "ends at-least-once dead-lettering" if self.key == DEAD_LETTERS else f"lowers {self.key} to {value}"
+        return f"{change}, which {_CONSEQUENCES[self.key]}"
 
     def drops(self, messages: int, size_bytes: int, consumers: int | None) -> bool:
         """Tell whether the limit is certain to drop messages that the queue holds now.
@@ -67,14 +81,85 @@ class LowerLimit:
         return {"max-length": messages, "max-length-bytes": size_bytes}.get(self.key, 0) > self.value
 
 
+@dataclass(frozen=True, slots=True)
+class PolicyChange:
+    """A policy or an operator policy that is imported or removed, as a row of the definitions."""
+
+    section: str
+    row: Row
+    is_removal: bool = False
+
+    @property
+    def name(self) -> PolicyName:
+        return self.section, self.row.get("vhost", ""), self.row.get("name", "")
+
+
 def lower_limits(queues: Iterable[Row], present: Sections, imported: Sections, version: str) -> Iterator[LowerLimit]:
     """Yield each limit that a queue gets, or that is lowered, if `imported` is added to the `present` definitions.
 
     A row of `queues` needs a "type" besides its vhost, name and arguments. `version` is RabbitMQ's.
     """
     for queue, old_pairs, new_pairs, causes in _affected(queues, present, imported, version):
-        for key, value in _lowered(queue, old_pairs, new_pairs).items():
+        for key, value in _lowered(queue, old_pairs, new_pairs, version).items():
             yield LowerLimit(queue["vhost"], queue["name"], queue["type"], key, value, causes)
+
+
+def lower_limits_in_turn(
+    queues: Iterable[Row], present: Sections, changes: Iterable[PolicyChange], version: str
+) -> Iterator[LowerLimit]:
+    """Yield each limit that falls below its present value while these changes are made, one after the other.
+
+    RabbitMQ enforces each change at once, so a limit counts even if a later change lifts it again. Its `policies` name
+    the change that brings it about. The other arguments are those of `lower_limits`.
+    """
+    before = _policies(present)
+    old = _by_place(before)
+    steps: dict[str, list[tuple[PolicyName, PolicyRule | None]]] = defaultdict(list)
+    for change in changes:
+        policy = None if change.is_removal else _policies({change.section: [change.row]}).get(change.name)
+        if policy or (change.is_removal and change.name in before):
+            steps[change.name[1]].append((change.name, policy))
+    for queue in queues:
+        own_steps = [
+            (name, policy)
+            for name, policy in steps.get(queue["vhost"], ())
+            if _may_apply(policy, queue, version) or _may_apply(before.get(name), queue, version)
+        ]
+        if own_steps:
+            yield from _lowered_in_turn(queue, old, own_steps, version)
+
+
+def _may_apply(policy: PolicyRule | None, queue: Row, version: str) -> bool:
+    return policy is not None and policy.fits(queue["type"], version) and policy.matches(queue["name"]) is not False
+
+
+def _lowered_in_turn(
+    queue: Row,
+    present: Mapping[tuple[str, str], list[PolicyRule]],
+    steps: Iterable[tuple[PolicyName, PolicyRule | None]],
+    version: str,
+) -> Iterator[LowerLimit]:
+    """Yield one queue's part of `lower_limits_in_turn`. A step without a policy is a removal."""
+    candidates = {
+        section: {rule.name: rule for rule in present[section, queue["vhost"]] if _may_apply(rule, queue, version)}
+        for section in _SECTIONS
+    }
+
+    def pairs() -> _Pairs:
+        return _pairs(
+            possible_policies(rules.values(), queue["name"], queue["type"], version) for rules in candidates.values()
+        )
+
+    first_pairs = pairs()
+    previous_pairs = first_pairs
+    for (section, vhost, name), policy in steps:
+        candidates[section].pop(name, None)
+        candidates[section] |= {name: policy} if policy else {}
+        new_pairs = pairs()
+        for key, value in _lowered(queue, previous_pairs, new_pairs, version).items():
+            if value < max(_limit(queue, key, pair, version) for pair in first_pairs):
+                yield LowerLimit(vhost, queue["name"], queue["type"], key, value, frozenset({(section, vhost, name)}))
+        previous_pairs = new_pairs
 
 
 def other_changes(
@@ -86,7 +171,7 @@ def other_changes(
     """
     for queue, old_pairs, new_pairs, _ in _affected(queues, present, imported, version):
         keys = {key for pair in (*old_pairs, *new_pairs) for definition in pair for key in definition}
-        for key in sorted(keys - _lowered(queue, old_pairs, new_pairs).keys()):
+        for key in sorted(keys - _lowered(queue, old_pairs, new_pairs, version).keys()):
             old, new = (
                 " or ".join(sorted({_shown(queue, key, pair) for pair in pairs})) for pairs in (old_pairs, new_pairs)
             )
@@ -145,12 +230,20 @@ def _pairs(sections: Iterable[Sequence[PolicyRule | None]]) -> _Pairs:
     return [[policy.definition if policy else {} for policy in pair] for pair in product(*sections)]
 
 
-def _lowered(queue: Row, old_pairs: _Pairs, new_pairs: _Pairs) -> dict[str, int]:
+def _lowered(queue: Row, old_pairs: _Pairs, new_pairs: _Pairs, version: str) -> dict[str, int]:
     """Return the limits whose lowest possible new value is below their highest possible old one, with that value."""
-    lowest = {key: min(_limit(queue, key, pair) for pair in new_pairs) for key in _KEYS.get(queue["type"], _OF_CLASSIC)}
-    return {
-        key: int(value) for key, value in lowest.items() if value < max(_limit(queue, key, pair) for pair in old_pairs)
-    }
+    # A classic queue enforces a new limit before it reads the new overflow. So if it dropped messages until now, it
+    # does so once more, even if it is to refuse publishers from now on.
+    if queue["type"] == "classic" and not all(_refuses_publishers(queue, pair) for pair in old_pairs):
+        queue_afterwards = {**queue, "arguments": {**(queue.get("arguments") or {}), "x-overflow": "drop-head"}}
+    else:
+        queue_afterwards = dict(queue)
+    lowered = {}
+    for key in _KEYS.get(queue["type"], _OF_CLASSIC):
+        lowest = min(_limit(queue_afterwards, key, pair, version) for pair in new_pairs)
+        if lowest < max(_limit(queue, key, pair, version) for pair in old_pairs):
+            lowered[key] = int(lowest)
+    return lowered
 
 
 def _values(queue: Row, key: str, policies: Sequence[Row]) -> list[object]:
@@ -193,21 +286,40 @@ def _by_place(policies: Mapping[PolicyName, PolicyRule]) -> Mapping[tuple[str, s
     return places
 
 
-def _limit(queue: Row, key: str, policies: Sequence[Row]) -> float:
+def _limit(queue: Row, key: str, policies: Sequence[Row], version: str) -> float:
     """Return the queue's limit for `key` under this pair of policies.
 
     It is infinite if there is none, or if the queue refuses publishers at the limit instead of dropping messages.
     """
-    overflow = _values(queue, "overflow", policies)
-    if key.startswith("max-length") and queue["type"] != "stream" and overflow:
-        is_classic = queue["type"] == "classic"
-        # In a classic queue the argument wins, and in a quorum queue the policy.
-        winner = overflow[0] if is_classic else overflow[-1]
-        if winner == "reject-publish" or (is_classic and winner == "reject-publish-dlx"):
-            return math.inf
-    limit = min(map(_number, _values(queue, key, policies)), default=math.inf)
+    if key == DEAD_LETTERS:
+        return math.inf if _keeps_dead_letters(queue, policies) else 0
+    if key.startswith("max-length") and _refuses_publishers(queue, policies):
+        return math.inf
+    # A stream's policy replaces its argument. In other queues, the lower of the two applies.
+    values = (_values({}, key, policies) if queue["type"] == "stream" else []) or _values(queue, key, policies)
+    if key == "delivery-limit" and not values and not is_older(version, "4.0.0"):
+        return _DEFAULT_DELIVERY_LIMIT
+    limit = min(map(_number, values), default=math.inf)
     # DELIVERY_LIMIT is the huge number that rmqcluster sets to mean "unlimited".
     return math.inf if key == "delivery-limit" and limit >= DELIVERY_LIMIT else limit
+
+
+def _refuses_publishers(queue: Row, policies: Sequence[Row]) -> bool:
+    """Tell whether the queue refuses publishers at a limit of its length or size, instead of dropping messages."""
+    overflow = _values(queue, "overflow", policies)
+    if queue["type"] == "stream" or not overflow:
+        return False
+    # In a classic queue the argument wins, and in a quorum queue the policy.
+    if queue["type"] == "classic":
+        return overflow[0] in ("reject-publish", "reject-publish-dlx")
+    return overflow[-1] == "reject-publish"
+
+
+def _keeps_dead_letters(queue: Row, policies: Sequence[Row]) -> bool:
+    """Tell whether a quorum queue dead-letters at least once. For the strategy, its argument wins."""
+    is_requested = _values(queue, "dead-letter-strategy", policies)[:1] == ["at-least-once"]
+    has_exchange = bool(_values(queue, "dead-letter-exchange", policies))
+    return is_requested and has_exchange and _refuses_publishers(queue, policies)
 
 
 def _number(value: object) -> float:

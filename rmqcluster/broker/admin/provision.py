@@ -5,7 +5,8 @@ what was provisioned last. Its *stamp* is a hash of the accounts, passwords and 
 record is written last and every step can be repeated, so an interrupted run is simply done again.
 
 Only rows that the operator has edited, or that were lost, are imported. Drift stays until the operator agrees to its
-correction. The monitoring account's rows always count as edited.
+correction. The monitoring account's rows always count as edited. An edited policy that would discard waiting messages
+is *withheld* until the operator agrees, or until it would discard none.
 
 Definitions can also be applied without a restart, so the members' own files may be older than those in force. The
 record therefore keeps the applied definitions too (`Applied`), with the fingerprints of the files that they supersede.
@@ -18,7 +19,7 @@ import json
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -29,8 +30,9 @@ from rmqcluster.base.config.settings import Account, Secret, Settings
 from rmqcluster.base.config.signatures import signer
 from rmqcluster.base.retry import Retry
 from rmqcluster.broker.account import password_hash
-from rmqcluster.broker.admin import record_store
+from rmqcluster.broker.admin import discards, record_store
 from rmqcluster.broker.admin.comparison_schedule import ComparisonSchedule
+from rmqcluster.broker.admin.discards import Discard, QueueCounter
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
 from rmqcluster.broker.definitions import applied, leftovers, live, rows, wanted_rows
@@ -41,7 +43,7 @@ from rmqcluster.broker.definitions.default_rows import default_rows
 from rmqcluster.broker.definitions.desired import PARAMETER, wanted_stamp, with_hash
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.live import Live
-from rmqcluster.broker.definitions.policy_copies import is_copy
+from rmqcluster.broker.definitions.policy_copies import is_copy, is_policy
 from rmqcluster.broker.definitions.reading import Definitions, compacted
 from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME, History, Wanted
 from rmqcluster.broker.node.ctl import Ctl
@@ -84,6 +86,45 @@ class Compared:
         """The files that the record has, without the definitions themselves and their history."""
         stored = applied.read(self.record, with_definitions=False)
         return stored and Applied(stored.source, stored.files, stored.held)
+
+    def changes(self, agreed: Collection[str] = ()) -> list[RowDifference]:
+        """Return the rows to import or remove, in the order in which that is done within each section.
+
+        `agreed` has the keys of the drift that the operator wants corrected, and of the leftovers to remove.
+        """
+        return discards.in_safe_order(
+            difference
+            for difference in self.differences
+            if difference.is_due
+            or (difference.action is Action.REMOVE and difference.cause is Cause.EDIT)
+            or (difference.key in agreed and (difference.is_importable or difference.action is Action.REMOVE))
+        )
+
+    def discards(self, changes: Sequence[RowDifference], counter: QueueCounter) -> list[Discard]:
+        """Return what these changes would discard, together with the changes of policies' copies that they entail."""
+        if self.is_new_cluster:
+            return []
+        return discards.of_changes(self.broker, [*changes, *self._following(changes)], counter)
+
+    def _following(self, changes: Sequence[RowDifference]) -> list[RowDifference]:
+        """Predict the changes that `copies_due` will call for after these."""
+        removed = {change.key for change in changes if change.action is Action.REMOVE}
+        if not any(change.key in removed and is_policy(change.section, change.row) for change in changes):
+            return []
+        definitions = dict(self.broker.definitions)
+        for section in ("policies", "parameters"):
+            by_key = {rows.key(section, row): row for row in definitions[section]}
+            by_key |= {change.key: dict(change.row) for change in changes if change.section == section}
+            definitions[section] = [row for key, row in by_key.items() if key not in removed]
+        return self.copies_due(compare(self.wanted, Live(definitions, self.broker.version), self.history))
+
+    def copies_due(self, later: Iterable[RowDifference]) -> list[RowDifference]:
+        """Return the differences in policies' copies that a `later` comparison has, and this one has not."""
+        return discards.in_safe_order(
+            difference
+            for difference in later
+            if is_copy(difference.section, difference.row) and difference not in self.differences
+        )
 
     @property
     def is_new_cluster(self) -> bool:
@@ -193,6 +234,8 @@ class Provisioner:
         # Keys of rows that were still missing after their import. They are reported as drift, and cause no new
         # provisioning.
         self._stubborn: frozenset[str] = frozenset()
+        self._withheld: frozenset[str] = frozenset()  # the keys of the policies that were withheld at the last check
+        self._monotonic = monotonic
         replicas = acts.replicas
         self.grow = replicas.grow
         self.rebalance = replicas.rebalance
@@ -247,7 +290,28 @@ class Provisioner:
         )
 
     def _read_state(self) -> object:
-        return self._ctl.read_json(live.CHECKSUM, deadline_seconds=live.SECONDS), self.members()
+        # Whether a policy stays withheld depends on the queues' messages, which the checksum does not cover.
+        moment = self._monotonic() if self._withheld else None
+        return self._ctl.read_json(live.CHECKSUM, deadline_seconds=live.SECONDS), self.members(), moment
+
+    def _counter(self) -> QueueCounter:
+        return QueueCounter(lambda expression: self._ctl.read_json(expression, deadline_seconds=live.SECONDS))
+
+    def _to_withhold(self, comparison: Compared) -> frozenset[str]:
+        """Return the keys of the edited policies that would discard messages, or may. Raises CommandFailed.
+
+        The check is repeated without them, because they may have shielded a queue from another policy.
+        """
+        counter = self._counter()
+        changes = comparison.changes()
+        withheld: frozenset[str] = frozenset()
+        while losses := comparison.discards([change for change in changes if change.key not in withheld], counter):
+            causes = {loss.cause.key for loss in losses} - withheld
+            # A copy that follows a removal cannot be withheld by itself.
+            if causes.isdisjoint(change.key for change in changes):
+                causes = {change.key for change in changes if is_policy(change.section, change.row)}
+            withheld |= causes
+        return withheld
 
     def _refresh_findings(self) -> int:
         """Compare the definitions, remember the findings, and return the broker's number of rows."""
@@ -269,7 +333,9 @@ class Provisioner:
         else:
             files = applied.lineage(self._file_fingerprint, last_applied, held)
         stamp = stamp_wanted(self.stamp, self.origin, *applied.stamp_in(comparison.record))
-        self._reconcile(comparison, {"cluster_id": cluster_id, "stamp": stamp}, files, held)
+        self._withheld = self._to_withhold(comparison)
+        changes = [change for change in comparison.changes() if change.key not in self._withheld]
+        self._reconcile(comparison, {"cluster_id": cluster_id, "stamp": stamp}, files, held, changes)
 
     def apply(self, request: str) -> str:
         """Apply the definitions that a command has handed to this broker under the name `request`; return a summary.
@@ -299,12 +365,16 @@ class Provisioner:
         files_of_absent_members = () if members.are_all else (*last_applied.held, last_applied.files[0])
         held = tuple(sorted({*members.files, *files_of_absent_members} - {source.fingerprint}))
         agreed = set(handover["agreed"])
+        changes = comparison.changes(agreed)
+        # The command has checked this too, but messages may have arrived since, or it is of an earlier release.
+        discards.check_agreed(comparison.discards(changes, self._counter()), handover.get("may_discard", ()))
         covers_our_settings = any(origin.startswith(self._settings_hash) for origin in origins)
         head = {
             "cluster_id": comparison.record.get("cluster_id"),
             "stamp": stamp if covers_our_settings else self.stamp,
         }
-        after = self._reconcile(comparison, head, applied.lineage(source.fingerprint, last_applied, held), held, agreed)
+        files = applied.lineage(source.fingerprint, last_applied, held)
+        after = self._reconcile(comparison, head, files, held, changes)
         remaining = {(difference.key, difference.action) for difference in after.differences}
         done = Counter(
             difference.action
@@ -399,6 +469,9 @@ class Provisioner:
             self._findings = QueueReport()
             self._wanted_things = None
             return
+        was_withheld = self._withheld
+        self._withheld = self._to_withhold(comparison)
+        has_become_harmless = any(change.key in was_withheld - self._withheld for change in comparison.changes())
         uses_own_file = comparison.source is self._source
         is_record_outdated = (
             not last_applied
@@ -433,8 +506,13 @@ class Provisioner:
                 for difference in unwanted
                 if not wanted_rows.thing(difference.section, difference.row)
             ),
-            drift=tuple(difference.subject for difference in drift),
-            needs_provisioning=is_record_outdated or any(difference.section != "queues" for difference in lost),
+            drift=tuple(
+                difference.subject + (" (may discard messages)" if difference.key in self._withheld else "")
+                for difference in drift
+            ),
+            needs_provisioning=is_record_outdated
+            or has_become_harmless
+            or any(difference.section != "queues" for difference in lost),
         )
 
     def _reconcile(
@@ -443,35 +521,31 @@ class Provisioner:
         head: dict[str, Any],
         files: tuple[str, ...],
         held: tuple[str, ...],
-        agreed: Collection[str] = (),
+        changes: Sequence[RowDifference],
     ) -> Compared:
-        """Import and remove rows as `comparison` calls for, write the record, and return what still differs.
+        """Make these of the `changes` that `comparison` calls for, write the record, and return what still differs.
 
         `head` has the record's cluster id and stamp. `files` and `held` become the fields of `Applied` with those
-        names. `agreed` has the keys of the drift that the operator wants corrected, and of the leftovers to remove.
+        names. An edit that is left out stays pending.
         """
-        to_import = [
-            difference
-            for difference in comparison.differences
-            if difference.is_due or (difference.is_importable and difference.key in agreed)
-        ]
+        to_import = [change for change in changes if change.action is not Action.REMOVE]
+        to_remove = [change for change in changes if change.action is Action.REMOVE]
+        left_out = {change.key for change in comparison.changes()} - {change.key for change in changes}
         self._report_deleted_queues(comparison)
         self._import(comparison, [*_naming(comparison, head["cluster_id"]), *to_import])
         self._add_default_account(comparison)
         self._clear_founding(comparison.broker)
-        removals = (difference for difference in comparison.differences if difference.action is Action.REMOVE)
-        to_remove = [
-            difference for difference in removals if difference.key in agreed or difference.cause is Cause.EDIT
-        ]
         self._remove(to_remove)
-        after = self._await_queues(comparison, to_import) if to_import or agreed or to_remove else comparison
+        after = self._await_queues(comparison, to_import) if changes else comparison
         self._reported_queues = frozenset()
         after = self._follow_removals(comparison, after) if to_remove else after
         self._stubborn = frozenset(
             difference.key for difference in after.differences if difference.action is Action.ADD and difference.is_due
         )
         unmet = (
-            difference for difference in after.differences if difference.action in (Action.CONVERT, Action.CONFLICT)
+            difference
+            for difference in after.differences
+            if difference.action in (Action.CONVERT, Action.CONFLICT) or difference.key in left_out
         )
         unwanted = [difference for difference in after.differences if difference.cause is Cause.LEFTOVER]
         pending = tuple(dict.fromkeys(difference.key for difference in unmet if difference.cause is Cause.EDIT))
@@ -508,11 +582,7 @@ class Provisioner:
 
         Copies, which make a policy apply to converted queues, are derived from their source and go with it.
         """
-        copies = [
-            difference
-            for difference in after.differences
-            if is_copy(difference.section, difference.row) and difference not in before.differences
-        ]
+        copies = before.copies_due(after.differences)
         self._import(after, [copy for copy in copies if copy.is_importable])
         self._remove([copy for copy in copies if copy.action is Action.REMOVE])
         return self._await_queues(after, ()) if copies else after

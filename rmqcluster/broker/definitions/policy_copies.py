@@ -37,7 +37,7 @@ class CopyChange:
 
 def is_copy(section: str, row: Row) -> bool:
     """Tell whether the row is a policy or an operator policy that a conversion has added: a copy or a list."""
-    return _is_policy(section, row) and str(row["name"]).startswith(PREFIX)
+    return is_policy(section, row) and str(row["name"]).startswith(PREFIX)
 
 
 def changes(wanted: Wanted, live: Live, history: History) -> Iterator[CopyChange]:
@@ -143,7 +143,8 @@ def _matched(policy: QueuePolicy, names: Collection[str]) -> frozenset[str]:
     return frozenset(name for name in names if pattern_matches(policy.pattern, name) is not False)
 
 
-def _is_policy(section: str, row: Row) -> bool:
+def is_policy(section: str, row: Row) -> bool:
+    """Tell whether the row is a policy or an operator policy."""
     return section == "policies" or (section == "parameters" and row.get("component") == OPERATOR_POLICY)
 
 
@@ -155,7 +156,7 @@ def _by_place(section_rows: Iterable[tuple[str, Row]]) -> Mapping[tuple[str, str
     places: dict[tuple[str, str], dict[str, QueuePolicy]] = defaultdict(dict)
     for section, row in section_rows:
         fields = row if section == "policies" else row.get("value")
-        if _is_policy(section, row) and isinstance(fields, Mapping) and _is_complete(fields):
+        if is_policy(section, row) and isinstance(fields, Mapping) and _is_complete(fields):
             policy = QueuePolicy.of({**fields, "name": row["name"], "names": ()}, ())
             places[row["vhost"], section][policy.name] = policy
     return places

@@ -33,6 +33,7 @@ from rmqcluster.operate.status_sources import read_status
 
 NO_LEFTOVERS = "there are no leftovers of an earlier configuration"
 CORRECT_DRIFT = "Correct the drift?"
+DISCARD = "This discards messages. Continue?"
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +63,7 @@ class Asked(ProvisionOptions):
     "--remove-leftovers", is_flag=True, help="Also remove objects of every kind that are no longer in the definitions."
 )
 @click.option("--no-conversion", is_flag=True, help="Refuse an edit that needs a queue to be converted.")
+@click.option("--no-discards", is_flag=True, help="Refuse a change of policies that would discard waiting messages.")
 @click.option("--prune", is_flag=True, help="Only remove leftover accounts, permissions, and empty, unused queues.")
 @operation_options()
 def provision(session: Session, mode: Mode, prune: bool, **options: object) -> int:
@@ -110,7 +112,7 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
         # If nothing else is due, the only question is about the drift, so a yes corrects it.
         partial(apply, with_drift=not plan.is_due),
         "the definitions",
-        [Question() if plan.is_due else Question(CORRECT_DRIFT)],
+        [Question(DISCARD if plan.discards else "Continue?") if plan.is_due else Question(CORRECT_DRIFT)],
         provisioning.refusal,
         OptionalChange(CORRECT_DRIFT, partial(apply, with_drift=True)) if plan.is_due and may_correct else None,
         only_result_on_stdout=True,
@@ -123,7 +125,7 @@ def _plan_text(plan: DefinitionsPlan, *, is_drift_agreed: bool) -> str:
     if plan.refusals or not is_drift_agreed:
         return definitions_text(plan)
     effects = (*(plan.correction or plan.conversion), "The drift will be corrected.")
-    return definitions_text(replace(plan, can_correct=False, conversion=effects))
+    return definitions_text(replace(plan, can_correct=False, conversion=effects, discards=plan.correction_discards))
 
 
 def _examine(session: Session, asked: Asked) -> planning.Examined:

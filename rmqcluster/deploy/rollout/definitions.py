@@ -3,7 +3,7 @@
 The parameter `o` holds the reports of the platform and of the cluster. A *seat* is the place of one possible member.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from typing import Any
 
@@ -11,6 +11,13 @@ from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan, Observed, 
 
 PLAN = ("--plan", "--json")  # the options with which `provision` only compares
 NOT_COMPARED = "the definitions were not compared: {}"
+DISCARDS_MAX = 40  # how many queues that lose messages are named
+_UNCOUNTED = {
+    "vhost": None,
+    "queue": None,
+    "messages": None,
+    "text": "Queues may lose messages: the members run an earlier rmqcluster, which cannot tell what the policies do.",
+}
 
 
 def settled(o: Observed) -> Observed:
@@ -63,10 +70,33 @@ def not_compared(o: Observed, *, has_steps: bool) -> str:
     return o.survey.lacking or "the cluster is not provisioned yet"
 
 
+def effects(plan: DefinitionsPlan) -> tuple[str, ...]:
+    """Return the lines on the messages that are discarded, and on the queues that are converted."""
+    return (*discard_lines(plan.discards), *plan.conversion)
+
+
+def discard_lines(discards: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Return a line for each queue that loses messages. Beyond `DISCARDS_MAX`, the rest is summed up."""
+    lines = [discard["text"] for discard in discards[:DISCARDS_MAX]]
+    if rest := discards[DISCARDS_MAX:]:
+        counted = sum(discard["messages"] or 0 for discard in rest)
+        lines.append(f"and {len(rest):,} more, with {counted:,} counted messages; --plan --json lists all")
+    return lines
+
+
+def unforeseen_discards(agreed: DefinitionsPlan, now: DefinitionsPlan) -> list[Mapping[str, Any]]:
+    """Return the discards of a later comparison in queues that the `agreed` plan does not name."""
+    named = {(discard["vhost"], discard["queue"]) for discard in agreed.discards}
+    discards = now.correction_discards if agreed.corrects and now.can_correct else now.discards
+    return [discard for discard in discards if (discard["vhost"], discard["queue"]) not in named]
+
+
 def advice(plan: DefinitionsPlan) -> Iterator[str]:
     """Yield advice on the drift and the leftovers, which the plan lists but leaves as they are."""
     if plan.can_correct:
         yield "The drift stays, unless you agree to its correction (--yes, with up or provision)."
+        only_by_correction = [discard for discard in plan.correction_discards if discard not in plan.discards]
+        yield from (f"If it is corrected: {line}" for line in discard_lines(only_by_correction))
         yield from plan.correction
     if not plan.removes and any((row["action"], row["cause"]) == ("remove", "leftover") for row in plan.rows):
         yield "The leftovers stay, unless you add --remove-leftovers."
@@ -75,9 +105,11 @@ def advice(plan: DefinitionsPlan) -> Iterator[str]:
 def with_correction(plan: RolloutPlan) -> RolloutPlan:
     """Return the plan as it is once the operator has agreed to correct the drift."""
     assert plan.definitions is not None
-    correcting_plan = replace(plan.definitions, is_due=True, corrects=True)
-    steps = plan.steps if plan.definitions.is_due else (*plan.steps, _step(correcting_plan))
-    return replace(plan, definitions=correcting_plan, steps=steps)
+    discards = plan.definitions.correction_discards
+    correcting_plan = replace(plan.definitions, is_due=True, corrects=True, discards=discards)
+    new_step = _step(correcting_plan)
+    steps = tuple(new_step if planned.kind is StepKind.DEFINE else planned for planned in plan.steps)
+    return replace(plan, definitions=correcting_plan, steps=steps if new_step in steps else (*steps, new_step))
 
 
 def arguments(plan: DefinitionsPlan) -> tuple[str, ...]:
@@ -87,6 +119,7 @@ def arguments(plan: DefinitionsPlan) -> tuple[str, ...]:
     """
     options = {"--edits-only": not plan.corrects, "--remove-leftovers": plan.removes}
     options["--no-conversion"] = not (plan.conversion or plan.corrects)
+    options["--no-discards"] = plan.counts_discards and not plan.discards
     return (*(option for option, is_given in options.items() if is_given), "--yes", "--json")
 
 
@@ -96,6 +129,8 @@ def from_json(document: Mapping[str, Any]) -> DefinitionsPlan:
     Raises KeyError or TypeError if it is malformed.
     """
     reported = {"failure": "", **document["definitions"]}  # Earlier releases lack that field.
+    if "discards" not in reported:
+        reported |= _uncounted(reported)
     json_values = {field.name: reported[field.name] for field in fields(DefinitionsPlan)}
     values: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value for name, value in json_values.items()
@@ -103,9 +138,25 @@ def from_json(document: Mapping[str, Any]) -> DefinitionsPlan:
     return DefinitionsPlan(**values)
 
 
+def _uncounted(reported: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields on discards for the plan of an earlier release. Any change of a policy may then discard."""
+    causes = {
+        row["cause"]
+        for row in reported["rows"]
+        if row["section"] == "policies" or (row["section"] == "parameters" and " operator_policy " in row["name"])
+    }
+    is_changed = "edit" in causes or ("leftover" in causes and reported["removes"])
+    return {
+        "discards": [_UNCOUNTED] if is_changed else [],
+        "correction_discards": [_UNCOUNTED] if is_changed or "drift" in causes else [],
+        "counts_discards": False,
+    }
+
+
 def _step(plan: DefinitionsPlan) -> Step:
-    """Build the step for this plan. It needs consent if it converts queues or removes leftovers."""
+    """Build the step for this plan. It needs consent if it discards messages, converts queues or removes leftovers."""
     extra_actions = {
+        "discard messages": bool(plan.discards),
         "convert queues": bool(plan.conversion),
         "correct the drift": plan.corrects,
         "remove leftovers": plan.removes,
@@ -114,7 +165,9 @@ def _step(plan: DefinitionsPlan) -> Step:
         ["apply the definitions without a restart", *(action for action, is_due in extra_actions.items() if is_due)]
     )
     consent: Consent | None = None
-    if plan.conversion:
+    if plan.discards:
+        consent = Consent.DISCARD
+    elif plan.conversion:
         consent = Consent.CONVERSION
     elif plan.removes:
         consent = Consent.REMOVAL

@@ -17,7 +17,7 @@ from rmqcluster.base.retry import Retry, changes
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
 from rmqcluster.cluster.core.logins import accepts_logins, keeps_clients_out
 from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK, TOO_FEW_REPLICAS
-from rmqcluster.deploy.rollout import logins, moves, planner, publishing, upgrade
+from rmqcluster.deploy.rollout import definitions, logins, moves, planner, publishing, upgrade
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.deploy.rollout.login_probe import LoginProbe
 from rmqcluster.deploy.rollout.message_probe import with_messages, with_messages_through
@@ -161,6 +161,8 @@ class Rollout:
                 ends_restart = isinstance(next_move, Remember) and next_move.ends_restart
                 if ends_restart and (proxy_trouble := self._logins.proxy_trouble(observed, steps[0])):
                     return proxy_trouble
+                if isinstance(next_move, Define) and (delay := self._check_discards(observed)):
+                    return delay
                 blocker = self._make(next_move)
                 if isinstance(next_move, Deploy) and not any(seat.deployed for seat in observed.deployment.seats):
                     self._while_waiting()
@@ -179,6 +181,22 @@ class Rollout:
             return self._make(last_move) if last_move else ""
         except PlatformUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
             return str(error)
+
+    def _check_discards(self, observed: Observed) -> str:
+        """Make sure that only the queues that were named lose messages. Return why that has to wait, or "".
+
+        Others may have filled since the operator agreed. Raises OperationRefused if so, unless `--yes` was given.
+        """
+        if self._yes or not (observed.definitions and observed.definitions.discards):
+            return ""
+        unforeseen = self._observer.unforeseen_discards(observed)
+        if unforeseen:
+            lines = [
+                "the definitions are not applied: this was not in the plan.",
+                *definitions.discard_lines(unforeseen),
+            ]
+            raise OperationRefused("\n".join([*lines, f"Type again: {self._command}"]))
+        return "the definitions cannot be compared yet" if unforeseen is None else ""
 
     def _test_started(self, observed: Observed) -> NextMove | None:
         """Send a message through each member that this run has started. Return None if the rollout may end.
@@ -203,14 +221,14 @@ class Rollout:
         # Check the upgrade again, because the agreed plan may have been made while the cluster did not answer.
         if step.kind in (StepKind.FLAGS, StepKind.RESTART, StepKind.ADD) and (refusals := upgrade.refusals(observed)):
             raise OperationRefused(f"{refusals[0]}. Nothing further was changed")
-        if not self._yes and step.consent not in (None, *(planned.consent for planned in self._plan.steps)):
-            raise OperationRefused(
-                f"the next step ({step.words}: {step.consent}) was not in the plan. Type again: {self._command}"
-            )
         if step.kind is StepKind.DEFINE and observed.definitions and observed.definitions is not self._plan.definitions:
             # The definitions had not been compared when the plan was shown, so show them now.
             self._plan = replace(self._plan, definitions=observed.definitions)
             self._say(definitions_text(observed.definitions))
+        if not self._yes and step.consent not in (None, *(planned.consent for planned in self._plan.steps)):
+            raise OperationRefused(
+                f"the next step ({step.words}: {step.consent}) was not in the plan. Type again: {self._command}"
+            )
         last_step = self._begun[-1] if self._begun else None
         if last_step and set(step.names) <= set(last_step.names) and step.kind in (last_step.kind, StepKind.CATCH_UP):
             return  # this only continues the step that was announced last

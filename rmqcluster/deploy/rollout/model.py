@@ -203,6 +203,10 @@ class DefinitionsPlan:
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     failure: str = ""  # why they could not be compared; the other fields then prove nothing
+    # For each queue that would lose waiting messages, or may: its vhost, queue, messages (None if unknown) and text.
+    discards: tuple[Mapping[str, Any], ...] = ()
+    correction_discards: tuple[Mapping[str, Any], ...] = ()  # the same, for the case that the drift is corrected too
+    counts_discards: bool = True  # False if an earlier release has compared them, which does not count messages
 
 
 class MessageOutcome(StrEnum):
@@ -260,6 +264,7 @@ class Consent(Enum):
     NEW_SECRET = auto()
     CONVERSION = auto()
     REMOVAL = auto()
+    DISCARD = auto()
 
     def __str__(self) -> str:
         return CONSENT_WORDS[self]
@@ -273,6 +278,7 @@ CONSENT_WORDS = {
     Consent.NEW_SECRET: "replaces a secret",
     Consent.CONVERSION: "converts queues",
     Consent.REMOVAL: "removes leftovers",
+    Consent.DISCARD: "discards messages",
 }
 
 

@@ -43,7 +43,7 @@ def plan(o: Observed) -> RolloutPlan:
     return RolloutPlan(
         differences=(*_differences(o), *definitions.differences(o)),
         steps=remaining_steps,
-        effects=(*_effects(remaining_steps, o.survey.single_copies), *definitions_plan.conversion),
+        effects=(*_effects(remaining_steps, o.survey.single_copies), *definitions.effects(definitions_plan)),
         afterwards=(*upgrade.afterwards(o), *definitions.advice(definitions_plan)),
         refusals=(
             *upgrade.refusals(o),

@@ -87,6 +87,18 @@ class Observer:
         self.definitions = plan
         return ""
 
+    def unforeseen_discards(self, observed: Observed) -> list[Mapping[str, Any]] | None:
+        """Compare the definitions again, and return the discards in queues that `observed` does not name.
+
+        Return None if that has to wait. Raises CommandFailed if the comparison fails.
+        """
+        assert observed.definitions is not None
+        self._remove_leftovers = observed.definitions.removes
+        plan = self._compare_definitions(observed)
+        if plan and plan.failure:
+            raise CommandFailed(definitions.NOT_COMPARED.format(plan.failure))
+        return None if plan is None else definitions.unforeseen_discards(observed.definitions, plan)
+
     def forget_features(self) -> None:
         """Discard the cached feature flags, so that they are read again."""
         self._features = None

@@ -32,7 +32,7 @@ def definitions_text(plan: DefinitionsPlan) -> str:
     rows = tuple(row["text"] for row in plan.rows)
     advice = tuple(definitions.advice(plan))
     rollout_plan = RolloutPlan(
-        rows, effects=plan.conversion, afterwards=advice, warnings=plan.warnings, definitions=plan
+        rows, effects=definitions.effects(plan), afterwards=advice, warnings=plan.warnings, definitions=plan
     )
     return plan_text(rollout_plan)
 

@@ -10,12 +10,11 @@ from dataclasses import dataclass, replace
 
 from rmqcluster.base.text import Say
 from rmqcluster.broker.definitions import live
-from rmqcluster.broker.definitions.comparison import Action, Cause
 from rmqcluster.cluster.control.request import OperationRequest, after_upkeep, check_free
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import Busy, ExitCode, OperationRefused
 from rmqcluster.operate.conversion.running import carry_out
-from rmqcluster.operate.definitions.planning import Examined, conversion, on_a_broker
+from rmqcluster.operate.definitions.planning import Examined, agreed_keys, conversion, on_a_broker
 from rmqcluster.operate.operation_progress import OperationOutcome, ask
 from rmqcluster.operate.session import Session
 
@@ -27,6 +26,7 @@ class Agreed:
     converts: bool = False  # queues may be converted
     corrects: bool = False  # drift is corrected
     removes: bool = False  # leftovers are removed
+    may_discard: tuple[tuple[str, str], ...] = ()  # the vhost and name of each queue that may lose messages
 
 
 def apply(session: Session, examined: Examined, agreed: Agreed, say: Say) -> OperationOutcome:
@@ -36,11 +36,7 @@ def apply(session: Session, examined: Examined, agreed: Agreed, say: Say) -> Ope
     """
     if not (agreed.converts or examined.of_edits.is_empty):
         raise OperationRefused("the definitions ask for a conversion, which was not in the plan. Nothing was changed")
-    differences = examined.compared.differences
-    agreed_keys = [difference.key for difference in differences if agreed.corrects and difference.cause is Cause.DRIFT]
-    leftovers = (difference for difference in differences if difference.cause is Cause.LEFTOVER)
-    agreed_keys += [difference.key for difference in leftovers if agreed.removes and difference.action is Action.REMOVE]
-    outcome = after_upkeep(session.store, lambda: _import(session, examined, agreed_keys, say), say)
+    outcome = after_upkeep(session.store, lambda: _import(session, examined, agreed, say), say)
     agreed_plan = examined.of_all if agreed.corrects else examined.of_edits
     is_converting = examined.has_unfinished or not agreed_plan.is_empty
     if outcome.exit_code is not ExitCode.OK or not is_converting:
@@ -53,23 +49,24 @@ def apply(session: Session, examined: Examined, agreed: Agreed, say: Say) -> Ope
     converted_count = len(carry_out(session, plan, say).queues)
     try:
         # Import once more, so that the cluster's record and `status` show the conversion at once.
-        _import(session, examined, [], lambda _: None)
+        _import(session, examined, Agreed(may_discard=agreed.may_discard), lambda _: None)
     except Busy:
         say("status shows the conversion after the monitor's next inspection")
     return replace(outcome, text=f"{converted_count} converted, {outcome.text}")
 
 
-def _import(session: Session, examined: Examined, agreed_keys: list[str], say: Say) -> OperationOutcome:
+def _import(session: Session, examined: Examined, agreed: Agreed, say: Say) -> OperationOutcome:
     """Have the lease holder import the definitions, and wait for the outcome.
 
-    `agreed_keys` name the rows that the operator has agreed to correct or remove. The definitions hold secrets, so they
-    are left in the brokers' memory, and the operation in Redis carries only the request's name.
+    The definitions hold secrets, so they are left in the brokers' memory, and the operation in Redis carries only the
+    request's name.
     """
     view = session.store.snapshot()
     source = examined.compared.source
     name = f"request {uuid.uuid4().hex[:8]}"
     check_free(view)
-    request = {"name": name, "agreed": agreed_keys}
+    keys = agreed_keys(examined.compared, corrects=agreed.corrects, removes=agreed.removes)
+    request = {"name": name, "agreed": keys, "may_discard": agreed.may_discard}
     content = json.dumps({**request, "definitions": source.definitions, "quorum_vhosts": source.quorum_vhosts})
     expression = live.handing_over(content)
     on_a_broker(session, view, expression)

@@ -14,6 +14,7 @@ from typing import Any
 from rmqcluster.base.commands import STATUS, from_member
 from rmqcluster.base.config import files
 from rmqcluster.base.text import printable
+from rmqcluster.broker.admin.discards import Discard, QueueCounter
 from rmqcluster.broker.admin.provision import Compared, compared
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.definitions import applied, live, reading, rows
@@ -133,6 +134,31 @@ def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
         refusals=(*conflicts, *map(str, of_edits.refusals)),
         warnings=(*unfinished, *passed_over, *_copied_policies(examined.compared)),
     )
+
+
+def agreed_keys(comparison: Compared, *, corrects: bool, removes: bool) -> list[str]:
+    """Return the keys of the drift that the operator `corrects`, and of the leftovers that the operator `removes`."""
+    return [
+        difference.key
+        for difference in comparison.differences
+        if (corrects and difference.cause is Cause.DRIFT)
+        or (removes and difference.cause is Cause.LEFTOVER and difference.action is Action.REMOVE)
+    ]
+
+
+def discards(session: Session, examined: Examined, plan: DefinitionsPlan) -> tuple[list[Discard], list[Discard]]:
+    """Return the waiting messages that the plan would discard: without, and with a correction of the drift.
+
+    Raises ConfigurationError, StoreUnavailable or BrokerUnavailable.
+    """
+    comparison = examined.compared
+    counter = QueueCounter(lambda expression: on_a_broker(session, session.store.snapshot(), expression))
+
+    def discarded(*, corrects: bool) -> list[Discard]:
+        changes = comparison.changes(set(agreed_keys(comparison, corrects=corrects, removes=plan.removes)))
+        return comparison.discards(changes, counter)
+
+    return discarded(corrects=False), discarded(corrects=True) if plan.can_correct else []
 
 
 def on_a_broker(session: Session, view: StoreView, expression: str) -> Any:

@@ -3,11 +3,12 @@
 import json
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 
 from rmqcluster.base.config import parse
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.base.text import Say
+from rmqcluster.broker.admin.discards import check_agreed
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.definitions import applying, planning
 from rmqcluster.operate.operation_progress import OperationOutcome, escaping
@@ -21,6 +22,7 @@ class ProvisionOptions:
     edits_only: bool  # leave drift as it is
     remove_leftovers: bool
     no_conversion: bool  # refuse edits that would need a conversion
+    no_discards: bool = field(default=False, kw_only=True)  # refuse changes that would discard waiting messages
 
 
 class Provisioning:
@@ -34,7 +36,13 @@ class Provisioning:
         self._session = session
         self._examined = examined
         self._options = options
-        self.plan = plan = planning.summary(examined, remove_leftovers=options.remove_leftovers)
+        plan = planning.summary(examined, remove_leftovers=options.remove_leftovers)
+        self._discards, self._correction_discards = planning.discards(session, examined, plan)
+        self.plan = replace(
+            plan,
+            discards=tuple(discard.as_json() for discard in self._discards),
+            correction_discards=tuple(discard.as_json() for discard in self._correction_discards),
+        )
         self.may_correct = plan.can_correct and not options.edits_only
         self.is_idle = not (plan.refusals or plan.is_due or self.may_correct)
         self.plan_exit_code = ExitCode.DEGRADED if plan.refusals else ExitCode.OK
@@ -49,7 +57,10 @@ class Provisioning:
         """Apply the plan, and correct the drift too if `with_drift` is set. Raises Busy or OperationRefused."""
         if refusal := self.refusal:
             raise refusal
-        agreed = applying.Agreed(not self._options.no_conversion, with_drift, self.plan.removes)
+        discards = self._correction_discards if with_drift else self._discards
+        queues = () if self._options.no_discards else tuple(discard.queue for discard in discards)
+        check_agreed(discards, queues)
+        agreed = applying.Agreed(not self._options.no_conversion, with_drift, self.plan.removes, queues)
         return applying.apply(self._session, self._examined, agreed, escaping(say))
 
 
@@ -64,6 +75,7 @@ def provision_demo(content: bytes, quorum_vhosts: str, arguments: Sequence[str],
         edits_only="--edits-only" in arguments,
         remove_leftovers="--remove-leftovers" in arguments,
         no_conversion="--no-conversion" in arguments,
+        no_discards="--no-discards" in arguments,
     )
     try:
         with closing(session.store):

@@ -13,13 +13,14 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import signer
-from rmqcluster.broker.admin import comparison_schedule, provision
+from rmqcluster.broker.admin import comparison_schedule, discards, provision
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
-from rmqcluster.broker.definitions import applied, large_parameters, live
+from rmqcluster.broker.definitions import applied, large_parameters, live, reading
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.rows import SECTIONS, in_words, key
+from rmqcluster.broker.definitions.translation_policies import copy_name
 from rmqcluster.cluster.core.differences import MemberFiles, member_files, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.errors import CommandFailed, OperationRefused
@@ -38,6 +39,7 @@ class Broker:
     request: dict | None = None
     fails_at: str = ""
     ignores: str = ""  # a section that an import passes over
+    messages: dict = field(default_factory=dict)  # by queue; None if it does not answer
 
     def __post_init__(self):
         self.put("users", name="guest")
@@ -68,6 +70,12 @@ class Broker:
     def read_json(self, expression, **_):
         if expression == live.TAKE_OVER:
             return self.request
+        if expression == discards.EXCLUSIVE_QUEUES:
+            return []
+        if "spawn_monitor" in expression:
+            names = json.loads(base64.b64decode(re.findall(r'decode\(<<"(.*?)">>', expression)[-1]))
+            counts = (self.messages.get(name, 0) for _, name in names)
+            return [None if count is None else {"messages": count, "limited": count} for count in counts]
         return json.loads(json.dumps({"version": "4.2.5", **{section: self.of(section) for section in SECTIONS}}))
 
     def eval_json(self, expression, **_):
@@ -648,3 +656,91 @@ def test_a_large_cluster_is_compared_again_only_after_a_change(edited, monkeypat
 
     edited.drop("users", name="worker1")
     assert holder.queues().drift == ("account worker1",)
+
+
+def capped(name, pattern, limit, priority=0):
+    return {"vhost": "/fog", "name": name, "pattern": pattern, "priority": priority} | {
+        "definition": {"max-length": limit}
+    }
+
+
+def policy_names(broker):
+    return sorted(row["name"] for row in broker.of("policies"))
+
+
+@pytest.fixture
+def filled():
+    broker = Broker(messages={"orders": 300})
+    member(broker, DEFINITIONS).provision("c1")
+    broker.put("queues", vhost="/fog", name="orders")
+    return broker
+
+
+@pytest.mark.parametrize("count", [300, None])
+def test_a_restart_withholds_a_policy_for_as_long_as_it_may_discard_messages(filled, count, monkeypatch):
+    monkeypatch.setattr(provision, "COMPARE_SECONDS", 0)
+    filled.messages["orders"] = count
+    policies = [capped("cap", "^orders", 10), capped("other", "^mail", 10)]
+    member(filled, {**DEFINITIONS, "policies": policies}).provision("c1")
+    assert policy_names(filled) == ["other"]
+
+    holder = member(filled, {**DEFINITIONS, "policies": policies})
+    report = holder.queues()
+    assert (report.drift, report.needs_provisioning) == (("policy /fog cap (may discard messages)",), False)
+    assert wanted_by(holder, filled) == filled.ours["stamp"]
+
+    filled.messages["orders"] = 10
+    assert holder.queues().needs_provisioning
+    holder.provision("c1")
+    report = holder.queues()
+    assert (policy_names(filled), report.drift, report.needs_provisioning) == (["cap", "other"], (), False)
+
+
+def test_a_withheld_policy_does_not_expose_a_queue_to_the_one_that_it_shadows(filled):
+    policies = [capped("all", "", 10), capped("cap", "^orders", 100, priority=1)]
+    member(filled, {**DEFINITIONS, "policies": policies}).provision("c1")
+    assert policy_names(filled) == []
+
+
+def test_a_request_discards_messages_only_in_the_queues_that_it_names(filled):
+    holder = member(filled, DEFINITIONS)
+    with pytest.raises(OperationRefused, match="queue /fog orders loses 290 of its 300 messages"):
+        applied_by(holder, filled, {**DEFINITIONS, "policies": [capped("cap", "^orders", 10)]})
+    filled.request["may_discard"] = [["/fog", "mail"]]
+    with pytest.raises(OperationRefused):
+        holder.apply("r")
+    assert policy_names(filled) == []
+
+    filled.request["may_discard"] = [["/fog", "orders"]]
+    assert holder.apply("r") == "1 added, 0 changed, 0 removed"
+
+
+def test_the_removal_of_a_policy_counts_that_of_its_copy(filled):
+    holder = member(filled, DEFINITIONS)
+    shield = capped("shield", "^orders", 1000, priority=2) | {"apply-to": "classic_queues"}
+    applied_by(holder, filled, {**DEFINITIONS, "policies": [shield]})
+    filled.put("policies", **shield | {"name": copy_name("shield"), "apply-to": "quorum_queues"})
+    filled.put("policies", **capped("all", "^orders", 10))
+
+    filled.request |= {"definitions": DEFINITIONS, "agreed": [key("policies", shield)]}
+    with pytest.raises(OperationRefused, match="orders loses 290 of its 300 messages: removing policy"):
+        holder.apply("r")
+
+
+def test_an_update_corrects_the_algorithm_of_an_old_export_and_nothing_else():
+    account = {"name": "old", "password_hash": base64.b64encode(bytes(20)).decode(), "tags": "management"}
+    as_read_before = reading.check({**DEFINITIONS, "users": [account]})
+    broker = Broker()
+    before = member(broker, as_read_before)
+    before.provision("c1")
+    broker.get("users", name="old").update(hashing_algorithm="rabbit_password_hashing_sha256", tags=["by-hand"])
+
+    holder = member(broker, reading.check({**DEFINITIONS, "users": [account], "rabbit_version": "3.5.7"}))
+    assert (holder.stamp, holder.origin) == (before.stamp, before.origin)
+    assert holder.queues().needs_provisioning
+    holder.provision("c1")
+
+    stored = broker.get("users", name="old")
+    assert (stored["hashing_algorithm"], stored["tags"]) == ("rabbit_password_hashing_md5", ["by-hand"])
+    report = holder.queues()
+    assert (report.drift, report.needs_provisioning) == (("account old",), False)

@@ -44,6 +44,7 @@ def test_only_what_may_convert_gets_a_process(rig, monkeypatch):  # noqa: F811
 def cluster(monkeypatch):
     fake = Mock()
     fake.summary.return_value = DefinitionsPlan(is_due=True, can_correct=True)
+    fake.discards.return_value = [], []
     fake.apply.return_value = Mock(interrupted=False, exit_code=ExitCode.OK, as_json=dict)
     monkeypatch.setattr(provisioning, "Session", Mock())
     monkeypatch.setattr(provisioning, "planning", fake)
@@ -70,6 +71,17 @@ def test_a_refusal_that_arose_after_the_plan_changes_nothing(cluster):
     said = applied()
     assert (said.code, last_words(said)) == (ExitCode.DEGRADED, "a conflict")
     cluster.apply.assert_not_called()
+
+
+@pytest.mark.parametrize("is_agreed", [True, False])
+def test_messages_are_discarded_only_if_the_plan_said_so(cluster, is_agreed):
+    cluster.discards.return_value = [Mock(queue=("/", "orders"), as_json=dict)], []
+    plan = DefinitionsPlan(discards=({},) if is_agreed else ())
+
+    result = provisioning.provision_demo(b"{}", "none", arguments(plan), print)
+
+    assert result.code == (ExitCode.OK if is_agreed else ExitCode.DEGRADED)
+    assert [call.args[2].may_discard for call in cluster.apply.call_args_list] == [(("/", "orders"),)] * is_agreed
 
 
 def test_a_busy_cluster_is_tried_again(cluster):

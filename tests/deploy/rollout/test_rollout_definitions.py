@@ -1,4 +1,4 @@
-"""A rollout whose comparison of the definitions fails."""
+"""A rollout whose comparison of the definitions fails, or finds that messages would be discarded."""
 
 import json
 from dataclasses import asdict, replace
@@ -7,8 +7,11 @@ import pytest
 
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.cli.rollout import PlanOptions, show
-from rmqcluster.deploy.rollout.model import DefinitionsPlan
-from rmqcluster.errors import CommandFailed, ExitCode
+from rmqcluster.deploy.rollout.definitions import arguments, from_json, with_correction
+from rmqcluster.deploy.rollout.loop import Rollout, Timer
+from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan
+from rmqcluster.deploy.rollout.text import plan_text
+from rmqcluster.errors import CommandFailed, ExitCode, OperationRefused
 from tests.deploy.rollout.rollout_world import World
 
 FAILED = Completed(ExitCode.UNREACHABLE, stderr=b"no broker could be asked")
@@ -64,3 +67,75 @@ def test_a_later_comparison_decides(is_due, actions):
     world = DefiningWorld(FAILED, BUSY, comparison(is_due=is_due))
     world.up()
     assert world.actions == actions
+
+
+def losing(*queues):
+    return tuple({"vhost": "/", "queue": name, "messages": 5, "text": f"{name} loses 5"} for name in queues)
+
+
+def compared(**fields):
+    return Completed(0, json.dumps({"definitions": asdict(DefinitionsPlan(**{"is_due": True, **fields}))}).encode())
+
+
+def run(world, plan):
+    Rollout(world, plan, "up", print, Timer(sleep=lambda _: None)).run()
+
+
+def test_a_step_that_discards_is_marked_and_names_the_queues():
+    text = plan_text(DefiningWorld(compared(discards=losing(*(f"q{number}" for number in range(42))))).plan())
+    assert "[discards messages]\nq0 loses 5\n" in text
+    assert "q39 loses 5\nand 2 more, with 10 counted messages" in text
+
+
+@pytest.mark.parametrize("later", [("a", "b"), ("a",), ()])
+def test_consent_covers_the_queues_that_were_named(later):
+    world = DefiningWorld(compared(discards=losing("a", "b")), BUSY, compared(discards=losing(*later)))
+    run(world, world.plan())
+    assert world.actions == ["define"]
+
+
+def test_consent_does_not_cover_a_queue_that_has_filled_since():
+    world = DefiningWorld(compared(discards=losing("a")), compared(discards=losing("a", "b")))
+    with pytest.raises(OperationRefused, match=r"not in the plan\.\nb loses 5\n"):
+        run(world, world.plan())
+    assert world.actions == []
+
+
+def test_a_late_comparison_shows_its_discards_and_stops(capsys):
+    world = DefiningWorld(BUSY, compared(discards=losing("a")))
+    with pytest.raises(OperationRefused, match="discards messages"):
+        run(world, world.plan())
+    assert (world.actions, "a loses 5" in capsys.readouterr().out) == ([], True)
+
+
+@pytest.mark.parametrize("is_due", [True, False])
+def test_what_a_correction_discards_is_shown_before_it_is_agreed_to(is_due):
+    answer = compared(is_due=is_due, can_correct=True, correction_discards=losing("a"))
+    world = DefiningWorld(answer, answer)
+    plan = world.plan()
+    assert "If it is corrected: a loses 5" in plan_text(plan)
+    assert not any(step.consent for step in plan.steps)
+    assert "--no-discards" in arguments(plan.definitions)
+
+    run(world, with_correction(plan))
+    assert world.actions == ["define"]
+
+
+@pytest.mark.parametrize(
+    ("section", "name", "consent"),
+    [
+        ("policies", "/ cap", Consent.DISCARD),
+        ("parameters", "/ operator_policy cap", Consent.DISCARD),
+        ("parameters", "/ shovel cap", None),
+        ("queues", "/ orders", None),
+    ],
+)
+def test_an_earlier_release_cannot_vouch_for_a_policy(section, name, consent):
+    row = {"action": "add", "cause": "edit", "section": section, "name": name, "text": name}
+    fields = asdict(DefinitionsPlan((row,), is_due=True))
+    document = {"definitions": {name: value for name, value in fields.items() if "discards" not in name}}
+
+    [step] = DefiningWorld(Completed(0, json.dumps(document).encode())).plan().steps
+
+    assert step.consent is consent
+    assert "--no-discards" not in arguments(from_json(document))
