@@ -14,12 +14,13 @@ from rmqcluster.broker.definitions.comparison import Action, RowDifference
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.policy_copies import is_policy
 from rmqcluster.broker.definitions.rows import Row
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import ON_NODES, as_json, function, json_call, quoted
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed, OperationRefused
 
 EXCLUSIVE_QUEUES = json_call(function("definitions/exclusive_queues"))
 COUNT = function("definitions/count_messages")
+COUNT_STREAM = quoted(function("definitions/count_stream"))
 COUNTED_AT_ONCE = 500  # queues in one expression
 COUNT_MILLISECONDS = 10_000  # how long they have to answer
 
@@ -36,7 +37,7 @@ class Backlog(NamedTuple):
     consumers: int = 0
     delivered: int = 0  # those that a consumer holds or has returned
     dead_letters: int = 0  # those that the queue keeps until their receivers confirm them
-    age_seconds: int = 0  # of a stream's oldest message
+    age_seconds: int = 0  # how long ago a stream's oldest segment was completed
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +88,7 @@ class QueueCounter:
         unread = sorted(set(queues) - self._backlogs.keys())
         for start in range(0, len(unread), COUNTED_AT_ONCE):
             names = unread[start : start + COUNTED_AT_ONCE]
-            answers = self._evaluate(json_call(COUNT, as_json(names), COUNT_MILLISECONDS))
+            answers = self._evaluate(json_call(COUNT, ON_NODES, COUNT_STREAM, as_json(names), COUNT_MILLISECONDS))
             try:
                 backlogs = [None if counts is None else Backlog(**counts) for counts in answers]
                 self._backlogs.update(zip(names, backlogs, strict=True))

@@ -145,8 +145,8 @@ def test_only_an_edit_that_discards_asks_and_no_restart_applies_it(demo):
     demo.run(*UP, "--remove-leftovers", "--yes")
     assert {name: first_in(demo, name) for name in CUT} == dict.fromkeys(CUT, 20)
     assert first_in(demo, "unused") is None
-    wait_until(lambda: first_in(demo, "stream-age") == stream_losses["stream-age"], PATIENCE_SECONDS, "retention")
-    assert 0 < first_in(demo, "stream-size") <= stream_losses["stream-size"]
+    wait_until(lambda: all(first_in(demo, name) for name in stream_losses), PATIENCE_SECONDS, "segments are deleted")
+    assert all(first_in(demo, name) <= loss for name, loss in stream_losses.items())
     assert {first_in(demo, name) for name in ("classic-ttl", "quorum-ttl", "fits", "fresh")} == {0}
     assert demo.json(*UP, "--plan")["differences"] == []
 

@@ -1,7 +1,8 @@
 %% Returns the fields of a `Backlog` (discards.py) for each [VHost, Name] in Queues, or null for one that does not
 %% answer within Timeout. The queues are asked directly and all at once: the statistics lag, and RabbitMQ's own
 %% functions report a quorum queue without a leader as empty.
-fun(Queues, Timeout) ->
+%% OnNodes is on_nodes.erl, and CountStream the text of count_stream.erl.
+fun(OnNodes, CountStream, Queues, Timeout) ->
     Classic = fun(Q) ->
         [{messages, All}, {messages_ready, Ready}, {message_bytes_ready, Bytes}, {consumers, Consumers}] =
             rabbit_amqqueue:info(Q, [messages, messages_ready, message_bytes_ready, consumers]),
@@ -23,18 +24,9 @@ fun(Queues, Timeout) ->
             delivered => Held + Delayed + maps:get(num_ready_messages_return, Overview, Ready),
             dead_letters => DeadLetters} end,
 
-    %% A segment's file is named after the offset of its first message.
     Stream = fun(Q) ->
-        Call = fun(Module, Function, Arguments) ->
-            erpc:call(node(amqqueue:get_pid(Q)), Module, Function, Arguments, Timeout) end,
-        #{offset := Last, first_timestamp := Oldest} =
-            Call(osiris_counters, overview, [{osiris_writer, amqqueue:get_name(Q)}]),
-        Directory = Call(osiris_log, directory, [maps:with([name], amqqueue:get_type_state(Q))]),
-        Files = Call(filelib, wildcard, ["*.segment", unicode:characters_to_list(Directory)]),
-        Offsets = [list_to_integer(filename:rootname(File)) || File <- Files],
-        Sizes = Call(lists, map, [fun filelib:file_size/1, [filename:join(Directory, File) || File <- Files]]),
-        #{messages => Last + 1 - lists:min(Offsets), limited => lists:max(Offsets) - lists:min(Offsets),
-            size_bytes => lists:sum(Sizes), age_seconds => (erlang:system_time(millisecond) - Oldest) div 1000} end,
+        [{_, Counts}] = OnNodes([node(amqqueue:get_pid(Q))], CountStream, [Q], Timeout),
+        Counts end,
 
     %% Mnesia hides a queue whose member is down, so only a queue without a durable record either is gone.
     Count = fun(Name) ->
