@@ -32,6 +32,14 @@ def with_implied_algorithm(user: Row, export: Row, field: str = ALGORITHM) -> di
     return {**user, field: algorithm} if _can_be_of(user, algorithm) else dict(user)
 
 
+def with_repaired_algorithm(user: Row) -> dict[str, Any]:
+    """Return an exported account, with MD5 as its algorithm if its hash can be of no other.
+
+    A backup may have an account that an earlier release stored wrongly.
+    """
+    return {**user, ALGORITHM: _MD5} if _can_be_of(user, _MD5) else dict(user)
+
+
 def for_import(user: Row) -> dict[str, Any]:
     """Return an account of a definitions file with its implied algorithm in the field that RabbitMQ reads."""
     return {ALGORITHM if name == IMPLIED_ALGORITHM else name: value for name, value in user.items()}

@@ -17,6 +17,7 @@ from rmqcluster.broker.argument_types import EXACT, is_ambiguous
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.exchange_types import DELAYED
 from rmqcluster.broker.definitions.export import without_conversion, without_helpers
+from rmqcluster.broker.definitions.hashing import with_repaired_algorithm
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.broker.definitions.rows import SECTIONS, essence, label, tags
@@ -259,7 +260,7 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
         name = str(row.get("name"))
         if section == "users":
             # Drop our tag: unless the settings define this account, the operator manages it from now on.
-            yield {**row, "tags": sorted(tags(row) - {TAG})}
+            yield {**with_repaired_algorithm(row), "tags": sorted(tags(row) - {TAG})}
         elif section == "queues":
             yield from [_typed(row, saved)] if row.get("durable") else []
         elif section == "bindings" and row.get("destination_type") == "queue":

@@ -242,3 +242,10 @@ def test_federation_needs_no_note_in_the_same_cluster_or_for_queues(cluster_id, 
     saved = named_cluster("c1", "shop", policies=[policy({"federation-upstream": "u"}) | {"apply-to": scope}])
 
     assert planned(saved, named_cluster(cluster_id, "shop")) == ([], [])
+
+
+@pytest.mark.parametrize(("digits", "algorithm"), [("A" * 27 + "=", "md5"), ("A" * 48, "sha256")])
+def test_an_md5_hash_is_restored_as_one(digits, algorithm):
+    account = user("old", "") | {"password_hash": digits, "hashing_algorithm": "rabbit_password_hashing_sha256"}
+    [restored] = deviations(cluster(users=[account]), cluster())
+    assert restored.row["hashing_algorithm"] == f"rabbit_password_hashing_{algorithm}"

@@ -109,3 +109,13 @@ def test_each_field_may_be_wrong(value, monkeypatch):
 def test_a_refusal_names_the_field(monkeypatch):
     with pytest.raises(BrokerRefused, match=r"does not answer as RabbitMQ.*policies\.pattern"):
         shown(changed(("definitions", "policies", 0, "pattern"), ABSENT), monkeypatch)
+
+
+def test_the_accounts_of_a_very_old_source_get_their_algorithm(monkeypatch):
+    export = {**ANSWERS["definitions"], "rabbit_version": "3.5.7", "users": [ADA | {"password_hash": "A" * 27 + "="}]}
+    answers = {**ANSWERS, "definitions": export}
+    monkeypatch.setattr(ManagementClient, "get", lambda _, path: answers.get(path[5:].partition("?")[0]))
+
+    [account] = SourceBroker(api_address("http://u@old"), Secret("p"), "").facts().definitions["users"]
+
+    assert account["hashing_algorithm"] == "rabbit_password_hashing_md5"
