@@ -64,7 +64,7 @@ def _of_policies(cluster: ExistingCluster, wanted: Sections) -> Iterator[Adoptio
     """Yield what the new policies change for each queue.
 
     A length or size limit is refused if it would drop messages at once: a classic or quorum queue already exceeds it,
-    and its overflow does not reject publishers. Any other lowered limit is only a change.
+    unless it is a quorum queue that rejects publishers. Any other lowered limit is only a change.
     """
     facts = {(queue.vhost, queue.name): queue for queue in cluster.queues.queues}
     arguments = {(row["vhost"], row["name"]): row.get("arguments") for row in cluster.definitions.get("queues", ())}

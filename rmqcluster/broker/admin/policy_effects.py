@@ -157,7 +157,7 @@ def _lowered_in_turn(
         candidates[section] |= {name: policy} if policy else {}
         new_pairs = pairs()
         for key, value in _lowered(queue, previous_pairs, new_pairs, version).items():
-            if value < max(_limit(queue, key, pair, version) for pair in first_pairs):
+            if previous_pairs is first_pairs or key in _lowered(queue, first_pairs, new_pairs, version):
                 yield LowerLimit(vhost, queue["name"], queue["type"], key, value, frozenset({(section, vhost, name)}))
         previous_pairs = new_pairs
 
@@ -232,18 +232,25 @@ def _pairs(sections: Iterable[Sequence[PolicyRule | None]]) -> _Pairs:
 
 def _lowered(queue: Row, old_pairs: _Pairs, new_pairs: _Pairs, version: str) -> dict[str, int]:
     """Return the limits whose lowest possible new value is below their highest possible old one, with that value."""
-    # A classic queue enforces a new limit before it reads the new overflow. So if it dropped messages until now, it
-    # does so once more, even if it is to refuse publishers from now on.
-    if queue["type"] == "classic" and not all(_refuses_publishers(queue, pair) for pair in old_pairs):
-        queue_afterwards = {**queue, "arguments": {**(queue.get("arguments") or {}), "x-overflow": "drop-head"}}
-    else:
-        queue_afterwards = dict(queue)
+    old_queue = queue
+    new_queue = queue
+    # A classic queue enforces its limit before it reads its overflow, when the policy arrives and whenever its broker
+    # starts. So it drops what is above a new limit even if it refuses publishers.
+    if queue["type"] == "classic" and all(_refuses_publishers(queue, pair) for pair in new_pairs):
+        old_queue = _dropping(queue)
+    if queue["type"] == "classic":
+        new_queue = _dropping(queue)
     lowered = {}
     for key in _KEYS.get(queue["type"], _OF_CLASSIC):
-        lowest = min(_limit(queue_afterwards, key, pair, version) for pair in new_pairs)
-        if lowest < max(_limit(queue, key, pair, version) for pair in old_pairs):
+        lowest = min(_limit(new_queue, key, pair, version) for pair in new_pairs)
+        if lowest < max(_limit(old_queue, key, pair, version) for pair in old_pairs):
             lowered[key] = int(lowest)
     return lowered
+
+
+def _dropping(queue: Row) -> Row:
+    """Return a classic queue's row with the argument that makes it drop messages at its limit."""
+    return {**queue, "arguments": {**(queue.get("arguments") or {}), "x-overflow": "drop-head"}}
 
 
 def _values(queue: Row, key: str, policies: Sequence[Row]) -> list[object]:

@@ -13,7 +13,7 @@ from rmqcluster.deploy.swarm.deploy.platform import Probe
 from rmqcluster.errors import OperationRefused
 from tests.deploy.swarm.deploy.rollout_rig import ROLLED, operator, swarm  # noqa: F401
 
-APPLIED = "provision --edits-only --no-conversion --yes --json"
+APPLIED = "provision --edits-only --no-conversion --no-discards --yes --json"
 ROW = {"action": "add", "cause": "edit", "section": "queues", "name": "/fog q", "text": "add queue /fog q"}
 
 
@@ -64,7 +64,7 @@ def test_taking_an_edit_back_is_applied_though_the_members_have_that_file(cluste
 
 def test_the_quorum_setting_restarts_no_member(cluster):
     cluster.plan = DefinitionsPlan((ROW,), is_due=True, conversion=("Convert:",))
-    assert cluster.user.up(RMQCLUSTER_QUORUM_VHOSTS="all") == ["provision --edits-only --yes --json"]
+    assert cluster.user.up(RMQCLUSTER_QUORUM_VHOSTS="all") == ["provision --edits-only --no-discards --yes --json"]
     assert "[converts queues]" in str(cluster.user.said)
     assert cluster.applied[1] == "--quorum-vhosts=all"
 
@@ -118,3 +118,12 @@ def test_drift_is_named_and_stays(cluster):
 def test_only_a_yes_to_up_corrects_drift(options, corrects):
     plan = agree(RolloutPlan(definitions=DefinitionsPlan(can_correct=True)), options)
     assert (bool(plan.steps), "--edits-only" not in arguments(plan.definitions)) == (corrects, corrects)
+
+
+def test_an_edit_that_discards_messages_is_marked_and_may_then_do_so(cluster):
+    discard = {"vhost": "/fog", "queue": "q", "messages": 290, "text": "queue /fog q loses 290"}
+    cluster.edit()
+    cluster.plan = DefinitionsPlan((ROW,), is_due=True, discards=(discard,))
+    assert cluster.user.up() == ["provision --edits-only --no-conversion --yes --json"]
+    assert "[discards messages]" in str(cluster.user.said)
+    assert "queue /fog q loses 290" in str(cluster.user.said)
