@@ -112,7 +112,8 @@ def test_a_refusal_names_the_field(monkeypatch):
 
 
 def test_the_accounts_of_a_very_old_source_get_their_algorithm(monkeypatch):
-    export = {**ANSWERS["definitions"], "rabbit_version": "3.5.7", "users": [ADA | {"password_hash": "A" * 27 + "="}]}
+    exported = {"name": "ada", "tags": "", "password_hash": "A" * 27 + "="}
+    export = {**ANSWERS["definitions"], "rabbit_version": "3.5.7", "users": [exported]}
     answers = {**ANSWERS, "definitions": export}
     monkeypatch.setattr(ManagementClient, "get", lambda _, path: answers.get(path[5:].partition("?")[0]))
 
