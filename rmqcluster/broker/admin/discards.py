@@ -27,7 +27,7 @@ COUNT_MILLISECONDS = 10_000  # how long they have to answer
 QueueName = tuple[str, str]  # its vhost and its name
 
 
-class Backlog(NamedTuple):
+class CountedMessages(NamedTuple):
     """What a queue or a stream holds."""
 
     messages: int = 0  # all of them, including those that wait for an acknowledgement
@@ -76,21 +76,21 @@ class QueueCounter:
 
     def __init__(self, evaluate: Callable[[str], Any]) -> None:
         self._evaluate = evaluate
-        self._backlogs: dict[QueueName, Backlog | None] = {}
+        self._backlogs: dict[QueueName, CountedMessages | None] = {}
 
     @cached_property
     def exclusive_queues(self) -> list[Row]:
         """The rows of the exclusive queues. Policies apply to them too, but the broker's definitions omit them."""
         return list(self._evaluate(EXCLUSIVE_QUEUES))
 
-    def backlogs(self, queues: Iterable[QueueName]) -> dict[QueueName, Backlog | None]:
+    def backlogs(self, queues: Iterable[QueueName]) -> dict[QueueName, CountedMessages | None]:
         """Return what these queues hold, and None for each that does not answer. Raises CommandFailed."""
         unread = sorted(set(queues) - self._backlogs.keys())
         for start in range(0, len(unread), COUNTED_AT_ONCE):
             names = unread[start : start + COUNTED_AT_ONCE]
             answers = self._evaluate(json_call(COUNT, ON_NODES, COUNT_STREAM, as_json(names), COUNT_MILLISECONDS))
             try:
-                backlogs = [None if counts is None else Backlog(**counts) for counts in answers]
+                backlogs = [None if counts is None else CountedMessages(**counts) for counts in answers]
                 self._backlogs.update(zip(names, backlogs, strict=True))
             except (TypeError, ValueError) as error:
                 raise CommandFailed(f"the broker counted its queues in an unknown form: {error}") from error
@@ -154,7 +154,7 @@ def check_agreed(discards: Iterable[Discard], agreed: Collection[Sequence[str]])
         )
 
 
-def _discarded(limit: LowerLimit, backlog: Backlog) -> int:
+def _discarded(limit: LowerLimit, backlog: CountedMessages) -> int:
     """Return how many of the waiting messages the limit discards at most."""
     match limit.key:
         case "max-length":

@@ -3,14 +3,14 @@
 import pytest
 
 from rmqcluster.broker.admin import discards
-from rmqcluster.broker.admin.discards import Backlog, QueueCounter
+from rmqcluster.broker.admin.discards import CountedMessages, QueueCounter
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
 from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.rows import key
 from rmqcluster.errors import CommandFailed
 
-FULL = Backlog(messages=300, limited=300, size_bytes=3000)
+FULL = CountedMessages(messages=300, limited=300, size_bytes=3000)
 SHORT = {"max-length": 10}
 LONG = {"max-length": 1000}
 REFUSING = {**SHORT, "overflow": "reject-publish"}
@@ -61,7 +61,7 @@ def lost(present, imported, removed=(), kind="quorum", arguments=None, backlog=F
         ("classic", {}, {"message-ttl": 1}, None, []),
         ("classic", {}, {"expires": 1}, FULL, [300]),
         ("classic", {}, {"expires": 1}, FULL._replace(consumers=1), []),
-        ("classic", {}, {"expires": 1}, Backlog(), []),
+        ("classic", {}, {"expires": 1}, CountedMessages(), []),
         ("quorum", {}, {"delivery-limit": 2}, FULL, []),
         ("quorum", {}, {"delivery-limit": 2}, FULL._replace(delivered=3), [3]),
         ("quorum", {}, {"delivery-limit": 50}, FULL._replace(delivered=3), []),
@@ -115,7 +115,7 @@ def test_many_queues_are_counted_in_batches_and_once():
     counter = QueueCounter(lambda expression: calls.append(expression) or [{"messages": 1}] * discards.COUNTED_AT_ONCE)
     names = [("/", str(number)) for number in range(2 * discards.COUNTED_AT_ONCE)]
 
-    assert counter.backlogs(names) == counter.backlogs(names) == dict.fromkeys(names, Backlog(1))
+    assert counter.backlogs(names) == counter.backlogs(names) == dict.fromkeys(names, CountedMessages(1))
     assert len(calls) == 2
     with pytest.raises(CommandFailed, match="unknown form"):
         counter.backlogs([("/", "another")])

@@ -1,4 +1,4 @@
-%% Returns the fields of a `Backlog` (discards.py) for each [VHost, Name] in Queues, or null for one that does not
+%% Returns the fields of `CountedMessages` (discards.py) for each [VHost, Name] in Queues, or null for one that does not
 %% answer within Timeout. The queues are asked directly and all at once: the statistics lag, and RabbitMQ's own
 %% functions report a quorum queue without a leader as empty.
 %% OnNodes is on_nodes.erl, and CountStream the text of count_stream.erl.

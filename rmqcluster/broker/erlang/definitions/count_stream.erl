@@ -1,4 +1,4 @@
-%% Returns the fields of a `Backlog` (discards.py) for a stream. It runs on the node of the stream's writer.
+%% Returns the fields of `CountedMessages` (discards.py) for a stream. It runs on the node of the stream's writer.
 %% A segment's files are named after the offset of its first message. Its index has 29 bytes for each chunk.
 fun(Q) ->
     #{offset := Last} = osiris_counters:overview({osiris_writer, amqqueue:get_name(Q)}),
