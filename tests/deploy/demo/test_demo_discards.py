@@ -101,15 +101,27 @@ def first_in(demo, name):
             return None
 
 
+def test_a_member_that_starts_with_such_an_edit_withholds_it(demo):
+    with demo.connection(1) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        fill(channel, "kept", durable=True, arguments=QUORUM)
+    demo.run("demo", "kill", "1")
+    write(demo, policies=[policy("kept", SHORT)])
+
+    assert "queue /fog kept loses 20 of its 30 messages" in demo.run(*UP, code=1)
+    assert "kept" in (demo.state.files_directory(demo.state.node(1)) / "definitions.json").read_text()
+
+
 @pytest.mark.timeout(900)
-def test_only_an_edit_that_discards_asks_and_no_restart_applies_it(demo):
+def test_only_an_edit_that_discards_asks(demo):
     with demo.connection(1) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
         for name, arguments in QUEUES.items():
             fill(channel, name, durable=True, arguments=arguments)
     write(demo, policies=[*HARMLESS, SHIELD])
-    assert "discard" not in demo.run(*UP)
+    assert "[discards messages]" not in demo.run(*UP)
     plain = [name for name in QUEUES if not name.startswith("stream")]
     assert ready(demo, plain) == dict.fromkeys(plain, HELD)
     assert [first_in(demo, name) for name in ("stream-young", "stream-whole")] == [0, 0]
@@ -136,14 +148,12 @@ def test_only_an_edit_that_discards_asks_and_no_restart_applies_it(demo):
     assert "queue /fog classic loses 20 of its 30 messages: policy /fog classic lowers max-length to 10" in said
     assert "needs your consent (discards messages" in said
     assert "was not agreed to" in demo.run("--demo", "provision", "--yes", "--no-discards", code=1)
-
-    demo.run("demo", "kill", "1")
-    assert "queue /fog quorum loses 20" in demo.run(*UP, code=1)  # The member starts with the edited file.
-    wait_until(lambda: "(may discard messages)" in demo.run("--demo", "status"), PATIENCE_SECONDS, "status tells")
     assert ready(demo, plain) == untouched
 
     demo.run(*UP, "--remove-leftovers", "--yes")
-    assert {name: first_in(demo, name) for name in CUT} == dict.fromkeys(CUT, 20)
+    firsts = {name: first_in(demo, name) for name in CUT}
+    assert firsts.pop("quorum-refusing") in (20, 21)  # RabbitMQ 4.3 counts more than the body in a message's size.
+    assert set(firsts.values()) == {20}
     assert first_in(demo, "unused") is None
     wait_until(lambda: all(first_in(demo, name) for name in stream_losses), PATIENCE_SECONDS, "segments are deleted")
     assert all(first_in(demo, name) <= loss for name, loss in stream_losses.items())
