@@ -16,7 +16,13 @@ def judgement(sources):
     return {
         "status": (status.verdict, bool(status.lacking), bool(status.not_whole), status.next, status.dont),
         "notes": [replace(note, reason=bool(note.reason), do=bool(note.do)) for note in notes],
-        "survey": replace(survey, members={}, lacking=bool(survey.lacking), unsettled=bool(survey.unsettled)),
+        "survey": replace(
+            survey,
+            members={},
+            lacking=bool(survey.lacking),
+            unsettled=bool(survey.unsettled),
+            full_queues=bool(survey.full_queues),
+        ),
         "members": {node: replace(row, state="", failure=bool(row.failure)) for node, row in survey.members.items()},
         "guards": [guard(store, node) is None for node in survey.members for guard in GUARDS] if store else [],
     }

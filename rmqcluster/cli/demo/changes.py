@@ -105,6 +105,12 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
     return int(ExitCode.OK)
 
 
+def has_only_full_queues(demo: DemoState) -> bool:
+    """Tell whether full queues are all that keeps the demo from being healthy. No wait would change that."""
+    survey = Observer(_platform(demo)).survey()
+    return bool(survey.full_queues) and not survey.unsettled
+
+
 def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform:
     return DemoPlatform(demo, wanted, layout.find_owner(), say, _survey, provision_demo)
 

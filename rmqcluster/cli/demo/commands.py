@@ -293,7 +293,8 @@ def _settled_status(demo_state: DemoState) -> int:
     """
     if acts.is_running(demo_state):
         with waiting_for("an inspection of the queues", say):
-            watch.await_healthy(demo_state, HEALTHY_SECONDS)  # if it stays unhealthy, the status says why
+            if not (watch.await_healthy(demo_state, 0) or demo_rollout.has_only_full_queues(demo_state)):
+                watch.await_healthy(demo_state, HEALTHY_SECONDS)  # if it stays unhealthy, the status says why
     return _status(as_json=False)
 
 

@@ -227,14 +227,15 @@ def roll_out(
                 _reclaim_postgres(inside, prepared, platform)
             guard = OverlayGuard(inside)
             rollout.follow(platform, plan, str(UP), f"stack {inside.stack}", yes=options.yes, while_waiting=guard.check)
-            is_adopting = Observer(platform).survey().adopting
+            survey = Observer(platform).survey()
             deployment.finish(prepared, platform, inside, rotation.previous(dotenv))
             if definitions:
                 app_definitions.apply(inside, prepared.project, definitions, say)
             with waiting_for("the old workers", say) as progress:
                 drain.await_drained(inside, progress)
-        code = _say_outcome(inside, SETTLE_SECONDS if plan.steps and not is_adopting else 0.0)
-        _say_addresses(inside, prepared.project, is_adopting)
+        may_become_healthy = not (survey.adopting or survey.full_queues)
+        code = _say_outcome(inside, SETTLE_SECONDS if plan.steps and may_become_healthy else 0.0)
+        _say_addresses(inside, prepared.project, survey.adopting)
         return code
 
 

@@ -32,6 +32,7 @@ NOTES = {
     r"\d+ queues? at \d+/\d+ replicas": NoteKind.SHORT,
     r"\d+ replicas? still listed": NoteKind.STRAYS,
     r"\d+ queues? of the definitions file": NoteKind.DELETED,
+    "FULL, ": NoteKind.FULL,
     r"\d+ single-replica queues?\b": NoteKind.SINGLE_REPLICA,
     r"\d+ leftovers?\b": NoteKind.LEFTOVERS,
     r"\d+ dead letters?\b": NoteKind.DEAD_LETTERS,

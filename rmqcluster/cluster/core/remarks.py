@@ -80,6 +80,7 @@ class NoteKind(StrEnum):
     DELETED = "deleted", "", "deleted queues are declared again, empty"
     SINGLE_REPLICA = "single_replica", "harmless"
     CONVERTING = "converting"
+    FULL = "full"  # a queue is at its limit, and refuses publishers
     LEFTOVERS = "leftovers", "harmless"
     DEAD_LETTERS = "dead_letters", "harmless"
     DRIFT = "drift", "harmless"

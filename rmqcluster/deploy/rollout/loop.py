@@ -178,6 +178,8 @@ class Rollout:
             self._is_finished = last_move is None
             if self._is_finished and observed.survey.doubt:
                 self._tell(f"{observed.survey.doubt} See: {STATUS}")
+            if self._is_finished and observed.survey.full_queues:
+                self._tell(f"{observed.survey.full_queues}. See: {STATUS}")
             return self._make(last_move) if last_move else ""
         except PlatformUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
             return str(error)

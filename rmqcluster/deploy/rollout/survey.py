@@ -63,6 +63,7 @@ class Survey:
     alarm_withholds_replicas: bool = False  # only replicas are `lacking`, and none is added while the alarm lasts
     is_refused_by_redis: bool = False  # Redis answers, but not to the login that the members have
     progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
+    full_queues: str = ""  # names the queues that refuse publishers at their limit
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -84,10 +85,12 @@ def unanswered(why: str) -> Survey:
 def survey_of(sources: Sources) -> Survey:
     """Build the survey from the same sources as the status.
 
-    Failed login checks do not make the cluster unhealthy here, because the rollout judges those itself.
+    Failed login checks do not make the cluster unhealthy here, because the rollout judges those itself. Nor do full
+    queues: only their consumers can change that.
     """
     picture = picture_of(sources)
-    status = summarise(replace(sources, ignores_logins=True))
+    status = summarise(replace(_without_full_queues(sources), ignores_logins=True))
+    notes = picture.coordinator.notes if picture.coordinator else ()
     return Survey(
         members={member.node: _member(member, picture) for member in picture.members} | _exited(picture),
         listed=tuple(sorted(picture.listed)) if picture.listed or _is_blank(sources) else None,
@@ -104,7 +107,18 @@ def survey_of(sources: Sources) -> Survey:
         alarm_withholds_replicas=status.lacking == NOT_CAUGHT_UP and _is_short_during_alarm(picture),
         is_refused_by_redis=sources.store_refuses,
         progress=status.progress,
+        full_queues=next((in_full(note.what) for note in notes if note.kind is NoteKind.FULL), ""),
     )
+
+
+def _without_full_queues(sources: Sources) -> Sources:
+    if sources.store is None:
+        return sources
+    announcements = {
+        node: replace(announcement, notes=tuple(note for note in announcement.notes if note.kind is not NoteKind.FULL))
+        for node, announcement in sources.store.announcements.items()
+    }
+    return replace(sources, store=replace(sources.store, announcements=announcements))
 
 
 def _is_short_during_alarm(picture: Picture) -> bool:
@@ -209,6 +223,7 @@ def from_json(document: Mapping[str, Any]) -> Survey:
         "doubt",
         "alarm_withholds_replicas",
         "is_refused_by_redis",
+        "full_queues",
     )
     optional_values = {name: document[name] for name in optional_names if name in document}
     optional_values["progress"] = progress_in(document)

@@ -117,7 +117,8 @@ def test_every_kind_is_read_alike_with_its_code_and_without(situations):
     assert {blocker.kind for one in announced for blocker in one.findings} == set(older_releases.BLOCKERS.values())
     never_sent_without_code = {NoteKind.UNKNOWN, NoteKind.CONVERTING, NoteKind.REPAIR_DUE, *LATER_NOTES}
     never_sent_without_code.add(NoteKind.REFUSING)
-    assert {note.kind for note in NOTES} == set(NoteKind) - never_sent_without_code
+    assert older_releases.note("any other fault").kind is NoteKind.TROUBLE
+    assert {note.kind for note in NOTES} == set(NoteKind) - never_sent_without_code - {NoteKind.TROUBLE}
     assert notes_as_sent(TROUBLED, refusing=frozenset({"/fog full"}))
 
 

@@ -113,6 +113,20 @@ def test_a_member_that_starts_with_such_an_edit_withholds_it(demo):
     assert "kept" in (demo.state.files_directory(demo.state.node(1)) / "definitions.json").read_text()
 
 
+def test_an_edit_does_not_wait_for_a_full_queue(demo):
+    with demo.connection(1) as connection:
+        fill(connection.channel(), "full", durable=True, arguments={"x-max-length": 5, "x-overflow": "reject-publish"})
+    wait_until(lambda: "FULL" in str(demo.json("--demo", "status")["reasons"]), 120, "the queue is known to be full")
+    write(demo, policies=[policy("unrelated", SHORT)])
+
+    said = demo.run(*UP, code=1)  # that of its closing status
+
+    assert "FULL, publishers are refused: /fog full (5 of 5 messages). See:" in said
+    assert "no progress" not in said
+    with demo.connection(1) as connection:
+        connection.channel().queue_delete("full")
+
+
 @pytest.mark.timeout(900)
 def test_only_an_edit_that_discards_asks(demo):
     with demo.connection(1) as connection:

@@ -8,7 +8,7 @@ from rmqcluster.cluster.core.model import Policy
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 from rmqcluster.cluster.status.model import Sources
 from rmqcluster.deploy.rollout.survey import survey_of
-from tests.support.builders.status_builder import BOOTING, A, B, C, said, store, view
+from tests.support.builders.status_builder import BOOTING, A, B, C, coordinator, said, store, view
 
 LOOP = "its broker exited 2 times, last: port 5672 is in use by another process"
 
@@ -40,3 +40,12 @@ def test_an_alarm_withholds_replicas_only_if_some_are_missing_while_all_members_
     announcements = {node: said(node, view(*running, alarms=alarms)) for node in running}
     announcements[A] = replace(announcements[A], notes=(QueueNote("a finding", kind=kind),))
     assert survey_of(Sources(policy=Policy(), store=store(announcements))).alarm_withholds_replicas is expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "unsettled", "full_queues"), [(NoteKind.FULL, "", "a finding"), (NoteKind.TROUBLE, "a finding", "")]
+)
+def test_a_full_queue_is_named_but_not_waited_for(kind, unsettled, full_queues):
+    inspected = coordinator(QueueNote("a finding", kind=kind), whole=frozenset(f"i-{node}" for node in (A, B, C)))
+    survey = survey_of(Sources(policy=Policy(), store=inspected))
+    assert (survey.unsettled, survey.full_queues) == (unsettled, full_queues)

@@ -230,7 +230,7 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
     ]
     if full_queues:
         advice = f"start the consumers of {_listed(sorted(refusing))}"
-        yield QueueNote(f"FULL, publishers are refused: {_listed(full_queues)}", advice)
+        yield QueueNote(f"FULL, publishers are refused: {_listed(full_queues)}", advice, NoteKind.FULL)
     if report.absent:
         count = _many(len(report.absent), "queue")
         yield QueueNote(f"{count} of the definitions file DELETED: {_listed(report.absent)}", kind=NoteKind.DELETED)
