@@ -3,6 +3,7 @@
 import base64
 import json
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 from pika.exceptions import NackError
@@ -70,5 +71,6 @@ def test_the_meter_knows_workers_failed_links_and_which_limits_delete(make_clust
                 with suppress(NackError):
                     channel.basic_publish("", queue.name, b"newer")
             keeps_oldest = channel.basic_get(queue.name)[2] != b"newer"
-            assert keeps_oldest == bool(remedies.length_limit(sample, queue, 5).row) == QUEUES[queue.name][-1], queue
+            step = remedies.length_limit(sample, replace(queue, max_length=None), 5)
+            assert keeps_oldest == bool(step.row) == QUEUES[queue.name][-1], queue
         assert (count("long-classic"), count("long-quorum")) == (5, 9)

@@ -66,7 +66,7 @@ _members = _records(
     descriptors=_usage,
     processes=_usage,
     bounded_streams=lambda pairs: tuple(map(_usage, pairs)),
-    footprints=_records(sample.Footprint),
+    footprints=_records(sample.Footprint, segments=lambda fields: sample.Segments(**fields)),
     most_connections=_shares,
     most_channels=_shares,
     refusals=_records(sample.ClientRefusal, cause=sample.RefusalCause, client=lambda names: Client(*names)),

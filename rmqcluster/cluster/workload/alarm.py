@@ -1,12 +1,12 @@
 """Warns that a member's disk or memory has reached its alarm or soon will, which blocks every publisher.
 
-The module `forecast` predicts when. This one names the queues and clients that use the room, and what to do.
+The module `forecast` predicts when. This one names the queues and clients that use the room, and `alarm_remedies`
+says what to do.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from rmqcluster.base.commands import with_names
 from rmqcluster.cluster.core.queues.room import size_in_words
 from rmqcluster.cluster.core.workload.report import (
     Client,
@@ -17,8 +17,8 @@ from rmqcluster.cluster.core.workload.report import (
     WarningKind,
     WorkloadWarning,
 )
-from rmqcluster.cluster.core.workload.sample import MessageHolder, QueueSample
-from rmqcluster.cluster.workload import remedies, words
+from rmqcluster.cluster.core.workload.sample import MessageHolder, QueueSample, Segments
+from rmqcluster.cluster.workload import alarm_remedies, remedies, words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings
 from rmqcluster.cluster.workload.forecast import DISK, MEMORY, WINDOWS, Forecast
 from rmqcluster.cluster.workload.series import SLICES
@@ -37,6 +37,7 @@ class _Cause:
     queue: QueueSample
     size: int
     rate: float
+    segments: Segments | None = None  # of a stream
 
 
 def findings(check: Check, forecasts: Sequence[Forecast]) -> Findings:
@@ -122,7 +123,7 @@ def _causes(check: Check, forecast: Forecast) -> tuple[str, list[_Cause]]:
         subject = Subject(SubjectType.QUEUE, footprint.vhost, footprint.name)
         queue = check.queues.get(subject) or QueueSample(footprint.vhost, footprint.name)
         if forecast.resource == DISK:
-            candidates.append(_Cause(queue, footprint.disk_bytes, footprint.disk_rate))
+            candidates.append(_Cause(queue, footprint.disk_bytes, footprint.disk_rate, footprint.segments))
         else:
             candidates.append(_Cause(queue, footprint.memory_bytes, footprint.memory_rate))
     growing = [cause for cause in candidates if cause.rate > _LEAST_SHARE * forecast.rate > 0]
@@ -149,11 +150,14 @@ def _listed(causes: Sequence[_Cause]) -> str:
     )
 
 
-def _pinning_holder(check: Check, queue: QueueSample) -> MessageHolder | None:
+def _pinning_holder(check: Check, forecast: Forecast, queue: QueueSample) -> MessageHolder | None:
     """Return the consumer whose old unacknowledged message makes a quorum queue grow, or None.
 
     Such a queue grows although its messages are being consumed, because it cannot truncate its log past that message.
+    From RabbitMQ 4.3 on, the log is compacted instead.
     """
+    if remedies.is_from_4_3(forecast.member):
+        return None
     is_worked_off = queue.type == "quorum" and (queue.ack_rate > 0.9 * queue.publish_rate or not queue.ready)
     old_holders = [holder for holder in queue.holders if holder.held_seconds >= check.scaled(MINUTE)]
     return max(old_holders, key=lambda holder: holder.held_seconds) if old_holders and is_worked_off else None
@@ -165,7 +169,7 @@ def _culprit(check: Check, forecast: Forecast, main_cause: _Cause | None) -> tup
         for share in forecast.member.most_channels if forecast.resource == MEMORY else ():
             return f"Most channels there, {share.amount:,.0f}, are of {words.client(share.client)}.", (share.client,)
         return "", ()
-    holder = _pinning_holder(check, main_cause.queue)
+    holder = _pinning_holder(check, forecast, main_cause.queue)
     if holder and holder.client:
         held = f"has not acknowledged for {words.time(holder.held_seconds)}"
         return f"The queue keeps its log for a message that {words.client(holder.client)} {held}.", (holder.client,)
@@ -174,24 +178,19 @@ def _culprit(check: Check, forecast: Forecast, main_cause: _Cause | None) -> tup
 
 
 def _remedy(check: Check, forecast: Forecast, main_cause: _Cause | None) -> Iterator[RemedyStep]:
-    """Yield the steps that help against the main cause, or against an unknown one."""
-    if main_cause is None:
-        others = "other files on its volume" if forecast.resource == DISK else "many connections or channels"
-        yield RemedyStep(f"Look for many small backlogs and for {others}, or give the member more room", "top")
-    elif _pinning_holder(check, main_cause.queue):
-        yield RemedyStep(
-            "Restart the consumer that holds the old message. That is delivered again, and the log can be freed"
-        )
-        yield remedies.TOP
-    elif main_cause.queue.type == "stream":
-        row = remedies.policy_row(
-            check.sample, main_cause.queue, {"max-length-bytes": remedies.rounded_up(main_cause.size)}
-        )
-        text = 'To cap the stream, add this row to "policies" in definitions.json. Its oldest messages are then deleted'
-        yield RemedyStep(text, row=row)
+    """Yield the steps that help against the main cause, or against an unknown one.
+
+    A queue that the sample leaves out counts as unknown: a policy for it would replace one that we do not know.
+    """
+    if main_cause is None or main_cause.queue.subject not in check.queues:
+        yield alarm_remedies.for_unknown_cause(forecast)
+        return
+    queue = main_cause.queue
+    if _pinning_holder(check, forecast, queue):
+        yield from alarm_remedies.for_pinned_log(check.sample, forecast, queue)
+    elif queue.type != "stream":
+        yield from alarm_remedies.for_backlog(check.sample, forecast, queue, main_cause.size)
+    elif main_cause.segments:
+        yield from alarm_remedies.for_stream(check.sample, forecast, queue, main_cause.size, main_cause.segments)
     else:
-        queue = main_cause.queue
-        yield RemedyStep("Start more consumers of that queue, or slow down its publishers")
-        export = with_names("messages export --remove", queue.name, "backlog.jsonl", vhost=queue.vhost)
-        yield RemedyStep("To move its messages to a file, where no consumer gets them until you import it", export)
-        yield remedies.length_limit(check.sample, queue, queue.messages)
+        yield alarm_remedies.for_unknown_cause(forecast)

@@ -7,7 +7,7 @@ steady growth below the peak renews it too.
 
 from dataclasses import replace
 
-from rmqcluster.cluster.core.workload.report import FollowUp, RemedyStep, WarningKind, WorkloadWarning
+from rmqcluster.cluster.core.workload.report import FollowUp, WarningKind, WorkloadWarning
 from rmqcluster.cluster.core.workload.sample import ClientShare, QueueSample
 from rmqcluster.cluster.workload import remedies, words
 from rmqcluster.cluster.workload.check import HOUR, MINUTE, Check, Findings, Over, is_ours
@@ -126,9 +126,9 @@ def _warning(check: Check, queue: QueueSample, growth_rate: float, pause_seconds
         f"The backlog of the {words.subject(queue.subject)} keeps growing: {words.many(queue.messages, 'message')}, "
         f"{rates}, {consumers}."
     )
-    first_step = (
-        "Start more consumers, or slow down the publishers" if queue.consumers else "Start the queue's consumers"
-    )
+    remedy = [remedies.faster_consumption(queue)]
+    if not remedies.is_all_delivered(queue):
+        remedy.append(remedies.length_limit(check.sample, queue, 2 * queue.messages))
     publishers = _publishers(check, queue)
     return WorkloadWarning(
         KIND,
@@ -136,7 +136,7 @@ def _warning(check: Check, queue: QueueSample, growth_rate: float, pause_seconds
         text,
         words.with_rates("Published by", publishers),
         tuple(share.client for share in publishers),
-        (RemedyStep(first_step), remedies.length_limit(check.sample, queue, 2 * queue.messages)),
+        tuple(remedy),
         follow_up=FollowUp(peak=queue.messages),
         pause_seconds=pause_seconds,
     )

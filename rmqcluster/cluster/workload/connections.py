@@ -36,10 +36,15 @@ _RAISING = {
     (LimitScope.ACCOUNT, "connections"): "RMQCLUSTER_CONNECTIONS_MAX, or the limit of a user that you defined",
     (LimitScope.ACCOUNT, "channels"): "the user's max-channels",
     (LimitScope.VHOST, "connections"): "the vhost's max-connections",
-    (LimitScope.MEMBER, "connections"): "connection_max in rabbitmq.conf",
-    (LimitScope.CONNECTION, "channels"): "channel_max in rabbitmq.conf and in the client",
+    (LimitScope.MEMBER, "connections"): "connection_max in rabbitmq.conf, which takes a restart of each member",
+    (LimitScope.CONNECTION, "channels"): (
+        "channel_max in rabbitmq.conf and in the client, which takes a restart of each member"
+    ),
 }
-_CLOSE_THEM = "Make that application close what it opens. Restarting it frees them, and returns the messages it holds"
+_CLOSE_THEM = (
+    "Make that application close what it opens. Restarting it frees them, and returns the messages it holds, "
+    "but deletes its exclusive and auto-delete queues with their messages"
+)
 
 
 def findings(check: Check) -> Findings:

@@ -75,19 +75,33 @@ def _remedy(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
         "Read the consumer's log, and make it reject without requeueing what it can never handle. "
         "That deletes the message, unless a dead-letter exchange routes it to a queue"
     )
-    if queue.type == "classic":
+    if queue.type == "quorum":
+        yield from _delivery_limit(check, queue)
+    elif not (queue.is_exclusive or queue.is_auto_delete):  # no quorum queue can be either
         text = "Only a quorum queue can limit deliveries. See what converting this one would change"
         yield RemedyStep(text, with_names("convert --plan", queue.name, vhost=queue.vhost))
-        return
-    policy_keys: dict[str, object] = {"delivery-limit": DELIVERIES}
-    if not queue.dead_letters:
-        declaration, dead_lettering = remedies.dead_letter_queue(queue)
-        policy_keys |= dead_lettering
-        yield declaration
-    yield RemedyStep(
-        f'To dead-letter a message after {DELIVERIES} returns, add this row to "policies". '
-        "That also hits good messages while their consumer keeps failing, "
-        "and deletes those that the dead-letter exchange cannot route. "
-        "From RabbitMQ 4.3 on, the consumer has to use basic.reject, since basic.nack is not counted",
-        row=remedies.policy_row(check.sample, queue, policy_keys),
-    )
+
+
+def _delivery_limit(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
+    """Yield the steps that have a quorum queue dead-letter a message which keeps coming back. No limit is raised."""
+    limit = DELIVERIES if queue.delivery_limit is None else min(DELIVERIES, queue.delivery_limit)
+    if limit != queue.delivery_limit or not queue.dead_letters:
+        policy_keys: dict[str, object] = {"delivery-limit": limit}
+        if not queue.dead_letters:
+            declaration, dead_lettering = remedies.dead_letter_queue(queue)
+            policy_keys |= dead_lettering
+            yield declaration
+            # RabbitMQ imports policies before queues, and the loop would drop its messages in between.
+            yield remedies.APPLY_FIRST
+        yield RemedyStep(
+            f'To dead-letter a message after {words.many(limit, "return")}, add this row to "policies". '
+            "That also hits good messages while their consumer keeps failing, "
+            "and deletes those that the dead-letter exchange cannot route",
+            row=remedies.policy_row(check.sample, queue, policy_keys),
+        )
+    if remedies.is_from_4_3(*check.sample.members):
+        yield RemedyStep(
+            "A delivery limit ends the loop only if the consumer returns the message with basic.reject, or in AMQP 1.0 "
+            "as modified with delivery-failed. From RabbitMQ 4.3 on, basic.nack, STOMP's NACK, released and a "
+            "shovel's returns are not counted"
+        )

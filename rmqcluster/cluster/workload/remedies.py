@@ -6,15 +6,21 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY, ClusterKind
+from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.cluster.core.workload import intended
 from rmqcluster.cluster.core.workload.report import RemedyStep, Subject, SubjectType, WorkloadWarning
-from rmqcluster.cluster.core.workload.sample import QueueSample, Sample
+from rmqcluster.cluster.core.workload.sample import MemberSample, PolicySample, QueueSample, Sample
 
 TOP = RemedyStep("Watch the numbers", "top")
+# `completed` adds the command to this step.
+APPLY_FIRST = RemedyStep("Apply the file before you add the policy, or messages are lost until the queue exists")
 # The limits of a capped dead-letter queue.
 _DEAD_MESSAGES = 100_000
 _DEAD_MIB = 256
+_DELIVERED_FOR_EACH_READY = 100  # with so many unacknowledged messages, the ready ones are only passing through
+_OF_MQTT_CLIENT = "mqtt-subscription-"  # how the name of an MQTT client's own queue begins
 # For each kind of cluster: the command that applies the definitions, and where their file is.
 _APPLYING = {
     ClusterKind.SWARM: ("up", "the stack's definitions.json"),
@@ -29,12 +35,16 @@ def completed(warning: WorkloadWarning, cluster: ClusterKind) -> WorkloadWarning
     These say how to silence it, if its kind can be marked as intended, and how to apply the rows that its steps
     suggest.
     """
-    steps = list(warning.remedy)
     command, file = _APPLYING[cluster]
+    vhost = json.dumps({"name": (*warning.queues, warning.subject)[0].vhost})
+    add_vhost = f'If "vhosts" in {file} lacks {vhost}, add that too, which gives our accounts their rights there. '
+    apply_first = RemedyStep(add_vhost + APPLY_FIRST.text, command)
+    steps = [apply_first if step == APPLY_FIRST else step for step in warning.remedy]
     text = f"After editing {file}, apply it"
-    if any(step.row for step in steps):
-        vhost = json.dumps({"name": (*warning.queues, warning.subject)[0].vhost})
-        text = f'If "vhosts" in {file} lacks {vhost}, add that too, which gives our accounts their rights there. '
+    if rows := [parse_json(step.row) for step in steps if step.row]:
+        text = "" if apply_first in steps else add_vhost
+        if any("pattern" in row for row in rows):  # two warnings about one queue suggest policies of the same name
+            text += "If the file has a policy of that name already, merge the two definitions, with the lower limits. "
         text += "Then apply it"
     if warning.kind in intended.KINDS:
         steps.append(_mark_intended(intended.key_of(warning), warning.subject))
@@ -53,9 +63,7 @@ def policy_row(sample: Sample, queue: QueueSample, keys: Mapping[str, object]) -
 
     Only one policy applies to a queue, so the new one outranks the present one and repeats its definition.
     """
-    present = next(
-        (policy for policy in sample.policies if (policy.vhost, policy.name) == (queue.vhost, queue.policy)), None
-    )
+    present = _present_policy(sample, queue)
     priority = max(0, present.priority) + 1 if present else 1
     return json.dumps(
         {
@@ -69,6 +77,42 @@ def policy_row(sample: Sample, queue: QueueSample, keys: Mapping[str, object]) -
     )
 
 
+def _present_policy(sample: Sample, queue: QueueSample) -> PolicySample | None:
+    return next(
+        (policy for policy in sample.policies if (policy.vhost, policy.name) == (queue.vhost, queue.policy)), None
+    )
+
+
+def present_keys(sample: Sample, queue: QueueSample) -> Mapping[str, object]:
+    """Return the definition of the policy that applies to the queue, which is empty if none does."""
+    present = _present_policy(sample, queue)
+    return present.definition if present else {}
+
+
+def is_from_4_3(*members: MemberSample) -> bool:
+    """Tell whether any of these members is known to run RabbitMQ 4.3 or newer."""
+    return any(member.version and not is_older(member.version, "4.3") for member in members)
+
+
+def is_all_delivered(queue: QueueSample) -> bool:
+    """Tell whether the queue's backlog is with its consumers, where no length limit and no export reaches it."""
+    return queue.unacknowledged > _DELIVERED_FOR_EACH_READY * max(1, queue.ready)
+
+
+def faster_consumption(queue: QueueSample) -> RemedyStep:
+    """Return the step that has a backlog worked off. More consumers help only if they would get its messages."""
+    if is_all_delivered(queue):
+        return RemedyStep(
+            "Its consumers take the messages faster than they acknowledge them, and a length limit counts only those "
+            "that wait. Give the consumers a prefetch limit, and make them faster or slow down the publishers"
+        )
+    if not queue.consumers:
+        return RemedyStep("Start the queue's consumers")
+    if queue.is_exclusive or queue.has_single_active_consumer or queue.name.startswith(_OF_MQTT_CLIENT):
+        return RemedyStep("The queue serves only one client at a time. Make that faster, or slow down the publishers")
+    return RemedyStep("Start more consumers, or slow down the publishers")
+
+
 def rounded_up(amount: float) -> int:
     """Return the next higher number with two significant digits, as an operator would choose a limit."""
     unit: int = 10 ** max(0, len(str(int(amount))) - 2)
@@ -79,9 +123,13 @@ def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyS
     """Return the step that caps the queue just above `messages`, so that it refuses publishers when it is full.
 
     A classic queue's cap is above twice its present length too. If a policy cannot make the queue refuse publishers,
-    the step only says what to change first.
+    the step only says what to change first. It never raises a limit that the queue has.
     """
     is_classic = queue.type == "classic"
+    limit = rounded_up(max(messages, 2 * queue.messages) if is_classic else messages)
+    if queue.max_length is not None and queue.max_length <= limit:
+        effect = "deletes its oldest messages" if queue.drops_head else "refuses publishers"
+        return RemedyStep(f"The queue has a limit of {queue.max_length:,} messages already, at which it {effect}")
     # A quorum queue treats reject-publish-dlx as drop-head.
     if queue.fixed_overflow not in ("", "reject-publish", *(("reject-publish-dlx",) if is_classic else ())):
         source = "its x-overflow argument or its operator policy" if is_classic else "its operator policy"
@@ -90,16 +138,19 @@ def length_limit(sample: Sample, queue: QueueSample, messages: float) -> RemedyS
             "Change that overflow to reject-publish before you cap the queue"
         )
     text = (
-        'To cap the queue, add this row to "policies" in definitions.json. At the limit publishers are refused, and '
-        "those that ask for no confirms lose their messages"
+        'To cap the queue, add this row to "policies" in definitions.json. That frees nothing. At the limit '
+        "publishers are refused, and those that ask for no confirms lose their messages, as do queues that "
+        "dead-letter to this one"
     )
+    if queue.drops_head:
+        text += ". The same then holds at its present limit, where it now deletes its oldest messages"
     if is_classic:  # a classic queue enforces a new max-length before it reads the new overflow
-        messages = max(messages, 2 * queue.messages)
         text += (
             ". Make sure that max-length is still well above the queue's length: a classic queue deletes its oldest "
             "messages if it is over the limit when the row is applied, or when its broker starts"
         )
-    keys = {"max-length": rounded_up(messages), "overflow": "reject-publish"}
+    dead_letters_refused = is_classic and present_keys(sample, queue).get("overflow") == "reject-publish-dlx"
+    keys = {"max-length": limit, "overflow": "reject-publish-dlx" if dead_letters_refused else "reject-publish"}
     return RemedyStep(text, row=policy_row(sample, queue, keys))
 
 

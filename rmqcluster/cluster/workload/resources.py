@@ -35,7 +35,7 @@ _RESOURCES = (
     _Resource(
         "file descriptors",
         lambda member: member.descriptors,
-        "the limit of open files (nofile) and ERL_MAX_PORTS",
+        "the limit of open files (nofile, which BROKER_NOFILE sets in a stack) and ERL_MAX_PORTS",
         1,
         0,
         1,
@@ -71,7 +71,9 @@ def _warning(
     users = [(share.amount * resource.a_connection, share, "connection") for share in member.most_connections]
     users += [(share.amount * resource.a_channel, share, "channel") for share in member.most_channels]
     largest = max(users, key=lambda user: user[0], default=None)
-    raise_the_limit = RemedyStep(f"Or raise {resource.setting} for the members, which takes a restart of each")
+    raise_the_limit = RemedyStep(
+        f"Or raise {resource.setting} in the members' own environment, which takes a restart of each"
+    )
     warning = WorkloadWarning(KIND, subject, text, member=member.node, pause_seconds=check.scaled(MINUTE))
     if largest is None or largest[0] < member.queue_count * resource.a_queue:
         text += f" No client takes as many as its {words.many(member.queue_count, 'queue')}."

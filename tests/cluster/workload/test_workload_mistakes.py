@@ -412,8 +412,9 @@ def test_a_policy_keeps_what_the_present_one_says():
 
 @pytest.mark.parametrize("name", ["--yes", "a'; rm -rf $HOME #", "(.*|[", "größe ✓"])
 def test_a_name_stays_a_name_in_commands_and_patterns(name):
-    member = {"disk_free": 0, "footprints": (Footprint("shop", name, GIB),)}
-    _, export, policy, _ = Watched().run(lambda _: sample(member), MINUTE).report.warnings[0].remedy
+    member = {"disk_free": 2 * GIB, "footprints": (Footprint("shop", name, GIB),)}
+    full = sample(member, queues=(queue(name, ready=1000),))
+    _, export, policy, _ = Watched().run(lambda _: full, MINUTE).report.warnings[0].remedy
     assert shlex.split(export.command)[-3:] == ["--", name, "backlog.jsonl"]
     assert [text for text in (name, f"{name}x", "x") if re.search(json.loads(policy.row)["pattern"], text)] == [name]
 

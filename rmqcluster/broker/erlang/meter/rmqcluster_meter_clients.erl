@@ -130,9 +130,10 @@ crowded(Channels, Live) ->
         [{Client, Count, Limit} || {Connection, Count} <- maps:to_list(Counts),
             #{Connection := #{client := Client, channel_max := Limit}} <- [Live], is_integer(Limit), Limit >= 32]).
 
-%% Takes a list of {Process, Queue} that hold unacknowledged messages. Returns for each its client, and a number that
-%% changes whenever it settles a message.
-describe_holders(Holders) -> [{Holder, {holder_client(Pid), settled(Holder)}} || {Pid, _} = Holder <- Holders].
+%% Takes a list of {Process, Queue} that hold unacknowledged messages. Returns for each its client, a number that
+%% changes whenever it settles a message, and whether it is a channel.
+describe_holders(Holders) ->
+    [{Holder, {holder_client(Pid), settled(Holder), ets:member(channel_created, Pid)}} || {Pid, _} = Holder <- Holders].
 
 %% Returns the client of a channel, of a connection or of an AMQP 1.0 session, or null.
 holder_client(Pid) ->

@@ -159,9 +159,10 @@ holds(Probes, Unprobed, Before) ->
         Pair <- Pairs]),
     Update = fun(Key, Hold) ->
         case {Described, Hold} of
-            {#{Key := {_, Settled}}, #{settled := SettledBefore}} when Settled =/= SettledBefore ->
+            {#{Key := {_, Settled, _}}, #{settled := SettledBefore}} when Settled =/= SettledBefore ->
                 Hold#{settled := Settled, settled_at := Now};
-            {#{Key := {Client, Settled}}, _} -> Hold#{client => Client, settled => Settled};
+            {#{Key := {Client, Settled, IsChannel}}, _} ->
+                Hold#{client => Client, settled => Settled, is_channel => IsChannel};
             _ -> Hold
         end
     end,
@@ -169,8 +170,9 @@ holds(Probes, Unprobed, Before) ->
     maps:merge(OfUnprobed, maps:map(Update, maps:from_list(Holds))).
 
 %% Converts a hold to the fields of `MessageHolder`.
-holder(Pid, #{client := Client, count := Count, oldest := Oldest, held_at := HeldAt, settled_at := SettledAt}) ->
-    #{id => integer_to_binary(erlang:phash2({node(Pid), Pid, Oldest})), messages => Count,
+holder(Pid, #{client := Client, count := Count, oldest := Oldest, held_at := HeldAt, settled_at := SettledAt,
+              is_channel := IsChannel}) ->
+    #{id => integer_to_binary(erlang:phash2({node(Pid), Pid, Oldest})), messages => Count, is_channel => IsChannel,
       client => case Client of null -> null; _ -> tuple_to_list(Client) end,
       held_seconds => (now_ms() - HeldAt) div 1000, silent_seconds => (now_ms() - SettledAt) div 1000}.
 

@@ -6,7 +6,7 @@
 %% keep are "live". To "weigh" means to measure a size in bytes.
 -module(rmqcluster_meter_room).
 -export([read/2, disk_bytes/2]).
--import(rmqcluster_meter_tools, [now_ms/0, attempt/1, text/1, largest/3, limit/2, query_replica/2]).
+-import(rmqcluster_meter_tools, [now_ms/0, attempt/1, text/1, largest/3, setting/2, query_replica/2]).
 
 entries_weighed_max() -> 4000.  % in one reading, of all queues together
 live_bytes_min() -> 262144.  % a replica with fewer unflushed bytes is not asked how many are live
@@ -26,6 +26,7 @@ read(WeighsQueues, Before) ->
              log_bytes => LogBytes, log_limit => log_limit(System, LogBytes, Sum(entries)),
              unflushed_memory => Sum(memory), live_bytes => Sum(live),
              bounded_streams => bounded_streams(),
+             version => list_to_binary(rabbit_misc:version()),
              descriptors => descriptors(),
              processes => [erlang:system_info(process_count), erlang:system_info(process_limit)],
              queue_count => max(ets:info(ra_state, size), ets:info(queue_coarse_metrics, size))},
@@ -78,9 +79,28 @@ bounded_streams() ->
     Names = [Name || {Role, {resource, _, _, _} = Name} <- maps:keys(osiris_counters:overview()),
         Role =:= osiris_writer orelse Role =:= osiris_replica],
     [[size_of(stream_directory(Queue)), Limit + segment_bytes(Queue)] || Name <- lists:usort(Names),
-        {ok, Queue} <- [rabbit_amqqueue:lookup(Name)], Limit <- [limit(Queue, <<"max-length-bytes">>)], Limit =/= null].
+        {ok, Queue} <- [rabbit_amqqueue:lookup(Name)], Limit <- [size_limit(Queue)], is_integer(Limit)].
 
-segment_bytes(Queue) -> case limit(Queue, <<"stream-max-segment-size-bytes">>) of null -> 500000000; Bytes -> Bytes end.
+%% Returns a stream's size limit, or null. Unlike in a queue, its policy wins even over a lower argument.
+size_limit(Queue) -> lists:last([null | setting(Queue, <<"max-length-bytes">>)]).
+
+%% Returns the size at which a stream begins a new segment. It is fixed when the stream is declared.
+segment_bytes(Queue) ->
+    Default = application:get_env(osiris, max_segment_size_bytes, 500000000),
+    maps:get(max_segment_size_bytes, amqqueue:get_type_state(Queue), Default).
+
+%% Returns the fields of `Segments`, and fails unless this broker has a replica of such a stream. A segment is also
+%% full at a number of chunks, so the older ones tell best how large it gets.
+segments(Name) ->
+    {ok, Queue} = rabbit_amqqueue:lookup(Name),
+    rabbit_stream_queue = amqqueue:get_type(Queue),
+    Directory = stream_directory(Queue),
+    {ok, Files} = prim_file:list_dir(Directory),
+    [Newest | Older] = Sizes = [size_of(filename:join(Directory, File))
+        || File <- lists:reverse(lists:sort(Files)), lists:suffix(".segment", File)],
+    #{count => length(Sizes), total_bytes => lists:sum(Sizes), newest_bytes => Newest, size_limit => size_limit(Queue),
+      full_bytes => case Older of [] -> max(Newest, segment_bytes(Queue)); _ -> lists:max(Sizes) end}.
+
 stream_directory(Queue) -> osiris_log:directory(maps:with([name], amqqueue:get_type_state(Queue))).
 
 %% Unflushed entries
@@ -162,7 +182,9 @@ footprints(State, Baselines) ->
                 Row <- largest(3, fun(Candidate) -> map_get(Key, Candidate) end, Rows)],
             NextBaselines = case Now - NewestAt > baseline_ms() of
                 true -> [{Now, Sizes}, Newest]; false -> Baselines end,
-            {lists:usort(Largest), NextBaselines}
+            {[Row#{segments => attempt(fun() -> segments(Name) end)}
+                || #{resource := Name} = Row <- lists:usort(Largest)],
+             NextBaselines}
     end.
 
 %% Returns {DiskBytes, MemoryBytes} of a queue on this broker. It fails for a quorum or classic queue that is not here.

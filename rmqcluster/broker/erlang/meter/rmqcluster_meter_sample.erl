@@ -103,7 +103,9 @@ queue(Queue, {Leader, Reported}, Consumers, ByResource) ->
         #{is_probed := IsProbed} -> (maps:remove(is_probed, Reported))#{is_unprobed => not IsProbed}
     end,
     Fields = Counts#{leader => Leader, consumers => Consumers, policy => policy_name(Queue),
-        fixed_overflow => fixed_overflow(Queue),
+        fixed_overflow => fixed_overflow(Queue), max_length => limit(Queue, <<"max-length">>),
+        is_exclusive => is_pid(amqqueue:get_exclusive_owner(Queue)), is_auto_delete => amqqueue:is_auto_delete(Queue),
+        has_single_active_consumer => lists:member(true, setting(Queue, <<"single-active-consumer">>)),
         publish_rate => total(Flow(routed)), deliver_rate => total(Flow(delivered)),
         ack_rate => total(Flow(acknowledged)), redeliver_rate => total(Flow(redelivered)),
         publishers => shares(3, Flow(routed)), redelivered_to => shares(3, Flow(redelivered)),

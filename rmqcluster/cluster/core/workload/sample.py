@@ -27,6 +27,7 @@ class MessageHolder:
     messages: int  # how many unacknowledged messages it holds
     held_seconds: int  # for how long that delivery has been its oldest
     silent_seconds: int  # the time since it last settled any message of this queue, at most `held_seconds`
+    is_channel: bool = True  # False for a consumer of AMQP 1.0 or MQTT, and for a local shovel
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +62,10 @@ class QueueSample:
     # An `overflow` setting that no policy can override, because it is a classic queue's argument or comes from an
     # operator policy.
     fixed_overflow: str = ""
+    max_length: int | None = None  # its limit on ready messages
+    is_exclusive: bool = False
+    is_auto_delete: bool = False
+    has_single_active_consumer: bool = False
 
     @property
     def subject(self) -> Subject:
@@ -82,6 +87,17 @@ class PolicySample:
 
 
 @dataclass(frozen=True, slots=True)
+class Segments:
+    """The files in which a stream keeps its messages on one member, without their indexes."""
+
+    count: int
+    total_bytes: int
+    newest_bytes: int
+    full_bytes: int  # how large one gets
+    size_limit: int | None = None  # the stream's `max-length-bytes`
+
+
+@dataclass(frozen=True, slots=True)
 class Footprint:
     """The disk space and memory that a queue takes on one member, and how fast they grow."""
 
@@ -91,6 +107,7 @@ class Footprint:
     disk_rate: float = 0.0
     memory_bytes: int = 0
     memory_rate: float = 0.0
+    segments: Segments | None = None  # only for a stream
 
 
 class RefusalCause(StrEnum):
@@ -146,6 +163,7 @@ class MemberSample:
     # The largest queues' footprints, which are known from the second sample that measures the queues' files.
     footprints: tuple[Footprint, ...] | None = None
     refusals: tuple[ClientRefusal, ...] | None = ()  # the most frequent ones
+    version: str = ""  # of RabbitMQ
 
 
 @dataclass(frozen=True, slots=True)
