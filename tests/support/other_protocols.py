@@ -9,6 +9,7 @@ from tests.support.common import PATIENCE_SECONDS
 
 AMQP_END, AMQP_CLOSE = b"\0\x53\x17", b"\0\x53\x18"
 AMQP_OPEN = b"\0\x53\x10"
+AMQP_TRANSFER = b"\0\x53\x14"
 MQTT_ACCEPTED = b"\x20\2\0\0"
 MQTT_BAD_LOGIN = b"\x20\2\0\4"
 MQTT_PUBLISH = b"\x30\4\0\1t1"
@@ -41,6 +42,9 @@ class Peer:
             more = self._socket.recv(65536)
             assert more, f"closed after {self.heard}"
             self.heard += more
+
+    def close(self):
+        self._socket.close()
 
     def last_words(self, final=None):
         """Returns when the broker has closed the socket, or has sent `final` and waits for an answer."""
@@ -83,22 +87,33 @@ def amqp10(port, vhost, user, password, address):
     return peer
 
 
+def amqp10_receive(peer):
+    """Gives a new link the credit for 100 messages, and returns at once."""
+    null, zero, hundred = b"\x40", b"\x43", b"\x52\x64"
+    peer.send(_frame(_described(0x13, null, hundred, zero, hundred, zero, null, hundred)))
+
+
+def amqp10_release(peer, delivery_id):
+    null, true = b"\x40", b"\x41"
+    peer.send(_frame(_described(0x15, true, bytes([0x52, delivery_id]), null, true, _described(0x26))))
+
+
 def _text(value):
     return struct.pack("!H", len(value)) + value.encode()
 
 
-def mqtt_login(port, vhost, user, password, subprotocol=None, client="client"):
+def mqtt_login(port, vhost, user, password, subprotocol=None, client="client", is_clean=True):
     """Does not wait for MQTT_ACCEPTED."""
     peer = Peer(port, subprotocol)
     names = _text(f"{client}{port}") + _text(f"{vhost}:{user}")
-    login = _text("MQTT") + bytes([4, 0xC2, 0, 0]) + names + _text(password)
+    login = _text("MQTT") + bytes([4, 0xC2 if is_clean else 0xC0, 0, 0]) + names + _text(password)
     peer.send(bytes([0x10, len(login)]) + login)
     return peer
 
 
-def mqtt(port, vhost, user, password, subprotocol=None):
-    peer = mqtt_login(port, vhost, user, password, subprotocol)
-    peer.expect(MQTT_ACCEPTED)
+def mqtt(port, vhost, user, password, subprotocol=None, client="client", is_clean=True):
+    peer = mqtt_login(port, vhost, user, password, subprotocol, client, is_clean)
+    peer.expect(MQTT_ACCEPTED if is_clean else MQTT_ACCEPTED[:2])  # the next byte tells whether it had a session
     subscription = b"\0\1" + _text("rooms") + b"\1"
     peer.ask(bytes([0x82, len(subscription)]) + subscription, b"\x90\3\0\1\1")
     return peer
