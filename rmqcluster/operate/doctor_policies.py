@@ -149,7 +149,7 @@ def _discards(queue: Row, is_kept: bool) -> Iterator[Risk]:
 def _dead_end(queue: Row, topology: _Topology) -> str:
     """Say why no dead letter of this queue can reach another queue, or return "" if one may.
 
-    Bindings with topic patterns or headers are assumed to match.
+    Bindings are assumed to match if that depends on a message's own routing key or headers.
     """
     vhost = queue["vhost"]
     name = str(_setting(queue, "dead-letter-exchange"))
@@ -164,6 +164,8 @@ def _dead_end(queue: Row, topology: _Topology) -> str:
     bindings = topology.bindings.get((vhost, name), ())
     if exchange.get("type") == "direct" and key is not None:
         bindings = [row for row in bindings if row.get("routing_key") == key]
+    elif exchange.get("type") == "topic" and key:
+        bindings = [row for row in bindings if _matches_topic(str(row.get("routing_key")), str(key))]
     if not bindings:
         policy = topology.policies.get((vhost, str(exchange.get("policy"))))
         has_alternate = "alternate-exchange" in {*_arguments(exchange), *(policy.definition if policy else ())}
@@ -172,6 +174,18 @@ def _dead_end(queue: Row, topology: _Topology) -> str:
         # RabbitMQ drops a message in such a cycle, unless a consumer has rejected it.
         return f"the exchange {shown(name)} leads only back to it"
     return ""
+
+
+def _matches_topic(pattern: str, key: str) -> bool:
+    """Tell whether a topic binding takes a routing key. `*` stands for one word, and `#` for any number."""
+    words = key.split(".")
+    matched = {0}  # the numbers of words that the pattern so far can stand for
+    for part in pattern.split("."):
+        if part == "#" and matched:
+            matched = set(range(min(matched), len(words) + 1))
+        else:
+            matched = {count + 1 for count in matched if count < len(words) and part in ("*", words[count])}
+    return len(words) in matched
 
 
 def _ignored_policies(queue: Row, topology: _Topology) -> Iterator[Risk]:

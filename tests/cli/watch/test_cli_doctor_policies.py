@@ -107,3 +107,16 @@ def test_the_all_clear_says_what_was_checked_and_what_was_not():
         "no policy discards messages of classic or quorum queues in virtual host /. Not checked: limits in a queue's "
         "own arguments, exclusive queues, and unprovisioned virtual hosts"
     )
+
+
+@pytest.mark.parametrize(
+    ("pattern", "is_routed"),
+    [("#", True), ("a.*", True), ("a.#.b", True), ("#.b.#", True), ("*", False), ("a.b.*", False), ("b.#", False)],
+)
+def test_a_dead_letter_routing_key_has_to_match_a_topic_binding(pattern, is_routed):
+    answers = {
+        EXCHANGES: [{"vhost": "/", "name": "dlx", "type": "topic"}],
+        BINDINGS: [{"vhost": "/", "source": "dlx", "destination": "kept", "routing_key": pattern}],
+    }
+    [finding] = findings({"dead-letter-routing-key": "a.b", **DLX}, answers=answers)
+    assert ("has no binding for them" not in finding.found) == is_routed
