@@ -65,6 +65,7 @@ nav:
           - status-page.md
           - notifications.md
           - warnings.md
+          - dead-letters.md
           - monitoring.md
   - Recover:
       - troubleshooting.md

@@ -316,6 +316,7 @@ tests:
       - {series: 'rmqcluster_warnings{instance="a", kind="connections"}', values: 0x6 1 0x9}
       - {series: 'rmqcluster_warnings{instance="a", kind="link"}', values: 0x7 1 0x9}
       - {series: 'rmqcluster_warnings{instance="a", kind="refused"}', values: 0x8 1 0x9}
+      - {series: 'rmqcluster_warnings{instance="a", kind="dead_letters"}', values: 0x9 1 0x9}
     alert_rule_test:
       - eval_time: 1m
         alertname: RabbitMQAlarmAhead
@@ -340,7 +341,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "Messages are dropped as unroutable, or by a delivery limit"
+              summary: "Messages are dropped as unroutable, by a delivery limit, or as dead letters"
               description: "Which exchange or queue, and the remedy: rmqcluster status"
               runbook: docs/warnings.md#warning-dropped
       - {eval_time: 4m, alertname: RabbitMQMessagesDropped}
@@ -398,6 +399,15 @@ tests:
               description: "Which account, RabbitMQ's reason, and the remedy: rmqcluster status"
               runbook: docs/warnings.md#warning-refused
       - {eval_time: 10m, alertname: RabbitMQApplicationRefused}
+      - eval_time: 10m
+        alertname: RabbitMQDeadLettersHeld
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "A queue holds dead letters that it cannot pass on"
+              description: "Which queue, why, and the remedy: rmqcluster status"
+              runbook: docs/dead-letters.md#held
+      - {eval_time: 11m, alertname: RabbitMQDeadLettersHeld}
 
   - name: Nothing has ever been checked
     interval: 1m

@@ -246,7 +246,7 @@ groups:
         expr: max(rmqcluster_warnings{kind="dropped"}) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Messages are dropped as unroutable, or by a delivery limit"
+          summary: "Messages are dropped as unroutable, by a delivery limit, or as dead letters"
           description: "Which exchange or queue, and the remedy: rmqcluster status"
           runbook: docs/warnings.md#warning-dropped
 
@@ -297,6 +297,14 @@ groups:
           summary: "An application is refused again and again"
           description: "Which account, RabbitMQ's reason, and the remedy: rmqcluster status"
           runbook: docs/warnings.md#warning-refused
+
+      - alert: RabbitMQDeadLettersHeld
+        expr: max(rmqcluster_warnings{kind="dead_letters"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A queue holds dead letters that it cannot pass on"
+          description: "Which queue, why, and the remedy: rmqcluster status"
+          runbook: docs/dead-letters.md#held
 
       # No kind is checked, or one that was checked in the last day no longer is. Older brokers never allow them all.
       - alert: RabbitMQWarningsUnchecked

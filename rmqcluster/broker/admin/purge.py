@@ -8,6 +8,7 @@ from typing import Any
 
 from rmqcluster.base.text import printable
 from rmqcluster.broker.http import ApiClosed, ManagementClient, StatusError, api_path
+from rmqcluster.cluster.core.queues.held import held_back
 from rmqcluster.errors import CommandFailed, RmqclusterError
 
 PLANNED, PURGED, FAILED, LEFT_ALONE = "planned", "purged", "failed", "left_alone"  # the outcome for a queue
@@ -20,14 +21,18 @@ def plan(admin: ManagementClient) -> list[Entry]:
 
 
 def planned(row: Mapping[str, Any]) -> Entry:
-    """Make the entry for a queue that the management API lists. "ready" is None if the broker reports no count."""
+    """Make the entry for a queue that the management API lists. "ready" is None if the broker reports no count.
+
+    "held" is there only for a queue that has dead letters or delayed retries.
+    """
+    held = held_back(row)
     return {
         "vhost": row["vhost"],
         "name": row["name"],
         "ready": row.get("messages_ready", row.get("messages")),
         "outcome": LEFT_ALONE if row.get("type") == "stream" else PLANNED,
         "error": None,
-    }
+    } | ({"held": held} if held else {})
 
 
 def purge(admin: ManagementClient) -> Iterator[Entry]:
@@ -49,9 +54,12 @@ def purge(admin: ManagementClient) -> Iterator[Entry]:
 def line(entry: Entry) -> str:
     """Format an entry as a line for the operator."""
     ready = "unknown" if entry["ready"] is None else entry["ready"]
+    counts = f"{ready} ready"
+    if held := entry.get("held"):
+        counts += f"; {held} dead letters or delayed retries, which RabbitMQ purges from 4.3 on"
     outcomes = {
-        PLANNED: f"would be purged ({ready} ready)",
-        PURGED: f"purged ({ready} ready)",
+        PLANNED: f"would be purged ({counts})",
+        PURGED: f"purged ({counts})",
         FAILED: f"not purged ({entry['error']})",
         LEFT_ALONE: "a stream, left alone",
     }

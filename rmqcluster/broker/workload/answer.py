@@ -27,6 +27,7 @@ def parse(answer: Row) -> sample.Sample:
         limits=_records(sample.LimitSample, scope=sample.LimitScope, users=_shares)(answer["limits"]),
         links=_records(sample.DownLink, type=SubjectType)(answer["links"]),
         intended=answer["intended"],
+        has_routes=answer["has_routes"],
     )
 
 
@@ -54,11 +55,18 @@ def _usage(pair: list[int]) -> LimitUsage:
     return LimitUsage(*pair)
 
 
+def _dead_end(row: Row) -> sample.DeadEnd:
+    read = _records(sample.DeadEnd, cause=sample.DeadEndCause, strategy=sample.DeadLetterStrategy, keys=tuple)
+    return read([row])[0]
+
+
 _queues = _records(
     sample.QueueSample,
     publishers=_shares,
     redelivered_to=_shares,
     holders=_records(sample.MessageHolder, client=lambda names: Client(*names)),
+    held_at=_dead_end,
+    lost_at=_dead_end,
 )
 _members = _records(
     sample.MemberSample,
@@ -69,5 +77,6 @@ _members = _records(
     footprints=_records(sample.Footprint, segments=lambda fields: sample.Segments(**fields)),
     most_connections=_shares,
     most_channels=_shares,
+    dead_lettered=_records(sample.DeadLetterCount, strategy=sample.DeadLetterStrategy),
     refusals=_records(sample.ClientRefusal, cause=sample.RefusalCause, client=lambda names: Client(*names)),
 )

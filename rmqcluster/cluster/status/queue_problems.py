@@ -15,7 +15,7 @@ from rmqcluster.errors import BrokerUnavailable
 
 COLUMNS = (
     *("vhost", "name", "type", "leader", "node", "members", "online", "durable", "exclusive", "consumers"),
-    *("messages_ready", "messages_unacknowledged", "messages_details.rate"),
+    *("messages_ready", "messages_unacknowledged", "messages_dlx", "messages_details.rate"),
     *("arguments", "effective_policy_definition", "auto_delete", "synchronised_slave_nodes"),
 )
 PATH = f"/api/queues?columns={','.join(COLUMNS)}"
@@ -51,6 +51,7 @@ class Queue:
     auto_delete: bool = False
     mirrors: tuple[str, ...] = ()  # the synchronised mirrors of a classic queue, in RabbitMQ 3
     on_purpose: bool = False  # the operator has marked it as needing no second copy
+    held_dead_letters: int | None = None  # those that a quorum queue keeps until their target has confirmed them
 
     @property
     def problem(self) -> str:
@@ -87,6 +88,11 @@ def queues_of(answer: object, mark: object = None) -> list[Queue]:
     """
     queues = [_queue(row, mark) for row in queue_rows(answer) if row.get("exclusive") is not True]
     return sorted(queues, key=lambda queue: (queue.vhost, queue.name))
+
+
+def ready_in_words(ready: int | None, held_dead_letters: int | None) -> str:
+    """Format a queue's ready messages for a table, with the dead letters that wait in it, as in `0 (+40 dead)`."""
+    return ("?" if ready is None else str(ready)) + (f" (+{held_dead_letters} dead)" if held_dead_letters else "")
 
 
 def by_member(queues: Iterable[Queue]) -> dict[str, dict[str, int]]:
@@ -138,6 +144,7 @@ def _queue(row: Mapping[str, object], mark: object) -> Queue:
         auto_delete=row.get("auto_delete") is True,
         mirrors=tuple(sorted(map(str, mirrors))) if isinstance(mirrors, list) else (),
         on_purpose=is_classic_on_purpose(mark, str(row["vhost"]), str(row["name"])),
+        held_dead_letters=_count(row.get("messages_dlx")),
     )
 
 

@@ -16,6 +16,7 @@ from rmqcluster.cluster.core.workload.report import (
     WorkloadReport,
 )
 from rmqcluster.cluster.status.format import duration, name, short_name, shown
+from rmqcluster.cluster.status.queue_problems import ready_in_words
 from rmqcluster.cluster.status.warnings import (
     covers_queues,
     gap_line,
@@ -84,7 +85,8 @@ def _member_cells(gauges: MemberGauges) -> tuple[str, ...]:
 def _queue_cells(queue: BusyQueue, report: WorkloadReport) -> tuple[str, ...]:
     return (
         shown(f"{queue.vhost} {queue.name}", NAME_CHARACTERS),
-        *("?" if count is None else str(count) for count in (queue.ready, queue.unacknowledged, queue.consumers)),
+        ready_in_words(queue.ready, queue.held_dead_letters),
+        *("?" if count is None else str(count) for count in (queue.unacknowledged, queue.consumers)),
         *map(_rate, (queue.publish_rate, queue.deliver_rate, queue.ack_rate, queue.redeliver_rate)),
         ", ".join(kinds_of_queue(report, queue.vhost, queue.name)) or ("-" if covers_queues(report) else "?"),
     )

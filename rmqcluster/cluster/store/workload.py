@@ -28,25 +28,31 @@ from rmqcluster.cluster.store.fields import (
 BYTES_MAX = 2 * 1024 * 1024
 _KINDS = frozenset(kind.value for kind in reports.WarningKind)
 _LATER_KINDS = (reports.WarningKind.REFUSED,)  # the kinds of warnings that release 0.14 does not know
-_OF_EARLIER_RELEASE = (reports.Unchecked(_LATER_KINDS, "the member that reports runs an earlier release"),)
+_EARLIER_RELEASE = "the member that reports runs an earlier release"
 
 
 def stored_gaps(report: reports.WorkloadReport) -> dict[str, object]:
     """Split the report's gaps into the JSON fields `unchecked` and `later_unchecked`.
 
     A gap that concerns only the later kinds goes into the second field, which earlier releases ignore. They would
-    otherwise show it as a gap without any kind.
+    otherwise show it as a gap without any kind. The field `checks_dead_letters` is missing in the reports of the
+    releases without that kind.
     """
     later_gaps = [gap for gap in report.unchecked if set(gap.kinds) <= set(_LATER_KINDS)]
-    return {"unchecked": [gap for gap in report.unchecked if gap not in later_gaps], "later_unchecked": later_gaps}
+    other_gaps = [gap for gap in report.unchecked if gap not in later_gaps]
+    return {"unchecked": other_gaps, "later_unchecked": later_gaps, "checks_dead_letters": True}
 
 
 def _with_later_gaps(**fields: Any) -> reports.WorkloadReport:
     """Build the report, and merge its two fields of gaps.
 
-    If the second field is missing, an earlier release wrote the report, and so did not check the later kinds.
+    If a field is missing, an earlier release wrote the report, and did not check the kinds that came with it.
     """
-    fields["unchecked"] += fields.pop("later_unchecked", _OF_EARLIER_RELEASE)
+    unknown_kinds = () if "later_unchecked" in fields else _LATER_KINDS
+    held_kind = () if fields.pop("checks_dead_letters", False) else (reports.WarningKind.DEAD_LETTERS,)
+    fields["unchecked"] += fields.pop("later_unchecked", ())
+    if kinds := (*unknown_kinds, *held_kind):
+        fields["unchecked"] += (reports.Unchecked(kinds, _EARLIER_RELEASE),)
     return reports.WorkloadReport(**fields)
 
 
@@ -142,6 +148,7 @@ _queue = record(
         maybe(_amount): "ready unacknowledged consumers",
         maybe(seconds): "publish_rate deliver_rate ack_rate redeliver_rate",
     },
+    later={_amount: "held_dead_letters"},
 )
 _account = record(
     reports.BusyAccount,
@@ -164,5 +171,5 @@ read = record(
         each(_queue): "queues",
         each(_account): "accounts",
     },
-    later={each(_unchecked): "later_unchecked"},
+    later={each(_unchecked): "later_unchecked", flag: "checks_dead_letters"},
 )

@@ -4,7 +4,7 @@ import json
 
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.cluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
-from rmqcluster.cluster.core.workload.sample import DroppingExchange, MemberSample, QueueSample
+from rmqcluster.cluster.core.workload.sample import DeadEndCause, DroppingExchange, MemberSample, QueueSample
 from rmqcluster.cluster.workload import remedies, words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings
 
@@ -30,8 +30,8 @@ def findings(check: Check) -> Findings:
             if round(streak.total) >= UNROUTABLE_MESSAGES or subject in raised:
                 yield _unroutable(subject, exchange, streak.total, pause)
     for member in check.sample.members:
-        if member.dropped_at_limit:
-            yield _at_limit(check, member, pause)
+        if member.dropped_at_limit and (warning := _at_limit(check, member, pause)):
+            yield warning
 
 
 def _unroutable(subject: Subject, exchange: DroppingExchange, total: float, pause: float) -> WorkloadWarning:
@@ -60,11 +60,14 @@ def _unroutable(subject: Subject, exchange: DroppingExchange, total: float, paus
     )
 
 
-def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarning:
+def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarning | None:
     """Build the warning about a member's drops at a delivery limit, and blame the likeliest queue.
 
     RabbitMQ counts these drops only for a whole member. The queue is guessed among those whose messages have been
     returned, preferring one that this member leads. If there is none, the warning names no queue.
+
+    The count includes the drops of queues whose dead-letter exchange does not exist. If such a queue is the likeliest,
+    this returns None, and `dead_letters` warns of it.
     """
     queues = (*check.queues.values(), *check.before.queues.values())
     suspects = [queue for queue in queues if _suspicion(check, queue)]
@@ -72,6 +75,8 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
     suspects = [queue for queue in suspects if queue.leader in (member.node, "")] or suspects
     suspects = [queue for queue in suspects if _is_likely(check, queue)] or suspects
     queue = max(suspects, key=lambda queue: _suspicion(check, queue), default=None)
+    if queue and queue.dead_letters:
+        return None
     subject = queue.subject if queue else _UNKNOWN_QUEUE
     lost = words.many(check.streak((KIND, subject, ""), pause, member.dropped_at_limit).total, "message")
     if queue is None:
@@ -121,7 +126,8 @@ def _suspicion(check: Check, queue: QueueSample) -> float:
     """Estimate how many dropped messages the queue's returns could explain; 0 if it cannot drop any."""
     limit = queue.delivery_limit
     # DELIVERY_LIMIT means "unlimited". A queue with a dead-letter exchange passes messages on, and drops none.
-    if limit is None or limit >= DELIVERY_LIMIT or queue.dead_letters:
+    lacks_exchange = queue.lost_at is not None and queue.lost_at.cause is DeadEndCause.NO_EXCHANGE
+    if limit is None or limit >= DELIVERY_LIMIT or (queue.dead_letters and not lacks_exchange):
         return 0.0
     if limit == 0:  # the first return drops a message, so any unacknowledged delivery may have been dropped
         return max(0.0, queue.deliver_rate - queue.ack_rate) * check.sample_seconds + queue.unacknowledged

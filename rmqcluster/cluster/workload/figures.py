@@ -57,19 +57,24 @@ def busiest_queues(sample: Sample) -> tuple[BusyQueue, ...]:
     A quarter of the rows are kept for the fullest queues, even if nothing moves in them.
     """
     in_use = [queue for queue in sample.queues if _traffic(queue) > (0, 0)]
-    fullest = sorted((queue for queue in in_use if queue.messages), key=lambda queue: -queue.messages)[: ROWS // 4]
+    fullest = sorted(filter(_length, in_use), key=_length, reverse=True)[: ROWS // 4]
     chosen = list(dict.fromkeys([*fullest, *sorted(in_use, key=_traffic, reverse=True)[:ROWS]]))[:ROWS]
     return tuple(_queue(sample, queue) for queue in sorted(chosen, key=_traffic, reverse=True))
 
 
 def _traffic(queue: QueueSample) -> tuple[float, int]:
     """Return a sort key: the queue's messages per second, and then its length."""
-    return queue.publish_rate + queue.deliver_rate, queue.messages
+    return queue.publish_rate + queue.deliver_rate, _length(queue)
+
+
+def _length(queue: QueueSample) -> int:
+    return queue.messages + queue.held_dead_letters
 
 
 def _queue(sample: Sample, queue: QueueSample) -> BusyQueue:
     ready, unacknowledged = (None, None) if queue.is_uncounted else (queue.ready, queue.unacknowledged)
     rates = (queue.publish_rate, queue.deliver_rate, queue.ack_rate, queue.redeliver_rate)
+    publish_rate, deliver_rate, ack_rate, redeliver_rate = (_rate_if_known(sample, rate) for rate in rates)
     return BusyQueue(
         queue.vhost,
         queue.name,
@@ -77,7 +82,11 @@ def _queue(sample: Sample, queue: QueueSample) -> BusyQueue:
         ready,
         unacknowledged,
         queue.consumers,
-        *(_rate_if_known(sample, rate) for rate in rates),
+        publish_rate,
+        deliver_rate,
+        ack_rate,
+        redeliver_rate,
+        None if queue.is_uncounted or queue.is_unprobed else queue.held_dead_letters,
     )
 
 

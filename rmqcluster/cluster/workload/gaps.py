@@ -12,7 +12,7 @@ from rmqcluster.cluster.workload.check import Check
 
 K = WarningKind  # an alias that earlier releases offered
 # The kinds of warning that depend on the state of queues, on rates, and on a member's own figures.
-_OF_QUEUES = (WarningKind.UNACKNOWLEDGED, WarningKind.REDELIVERY, WarningKind.BACKLOG)
+_OF_QUEUES = (WarningKind.UNACKNOWLEDGED, WarningKind.REDELIVERY, WarningKind.BACKLOG, WarningKind.DEAD_LETTERS)
 _OF_RATES = (WarningKind.DROPPED, WarningKind.REDELIVERY, WarningKind.CONNECTIONS)
 _OF_MEMBERS = (WarningKind.ALARM, WarningKind.RESOURCES)
 # The kinds that need each part of a member's sample.
@@ -81,6 +81,8 @@ def _of_whole_kinds(check: Check) -> Iterator[Unchecked]:
     """Yield the gaps that affect every warning of a kind, not only those about some queues or members."""
     if silent := check.sample.silent:
         yield Unchecked(tuple(WarningKind), f"no answer from {', '.join(sorted(silent))}")
+    if not check.sample.has_routes:
+        yield Unchecked((WarningKind.DROPPED,), "the routes of dead letters could not be followed")
     for member in check.sample.members:
         yield from _of_member(member)
 

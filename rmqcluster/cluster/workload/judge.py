@@ -17,6 +17,7 @@ from rmqcluster.cluster.workload import (
     alarm,
     backlog,
     connections,
+    dead_letters,
     dropped,
     figures,
     gaps,
@@ -34,7 +35,7 @@ from rmqcluster.cluster.workload.series import GAP_SECONDS, Key, Series
 WARNINGS_OF_A_KIND = 10  # further ones are only counted
 STREAKS_MAX = 5000  # streaks outlast their subjects, of which clients can create any number
 _LAG_SECONDS = 10.0  # queues and channels report their counts only every 5 s, so this is not scaled
-_RULES = (resources, dropped, unacknowledged, redelivery, backlog, connections, links, refused)
+_RULES = (resources, dropped, unacknowledged, redelivery, backlog, connections, links, refused, dead_letters)
 _Topic = tuple[WarningKind, Subject]  # each topic has at most one warning
 
 
@@ -198,7 +199,8 @@ def _with_backlog(check: Check, warning: WorkloadWarning, now: Moment) -> Worklo
         points = tuple(
             (int(now.unix - now.monotonic + floor.at), int(floor.value)) for floor in trend.windows[0].floors
         )
-    messages = check.queues[subject].messages if subject in check.queues else 0
+    queue = check.queues.get(subject)
+    messages = queue.messages + queue.held_dead_letters if queue else 0
     return replace(warning, backlog=figures.extended(points, now.unix, messages))
 
 

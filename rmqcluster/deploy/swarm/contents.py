@@ -9,6 +9,7 @@ from typing import Any
 
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.cluster.status.format import aligned
+from rmqcluster.cluster.status.queue_problems import ready_in_words
 from rmqcluster.deploy.swarm.purge import by_a_broker
 
 QUEUES = ("QUEUE", "READY", "UNACKED", "LIMIT", "CONSUMERS", "REPLICAS")
@@ -40,9 +41,8 @@ def _queue(queue: dict[str, Any]) -> tuple[str, ...]:
     """
     policy = dict(queue.get("effective_policy_definition") or {})
     limit = queue["arguments"].get("x-max-length") or policy.get("max-length", "-")
-    ready, unacked, consumers = (
-        queue.get(name, "?") for name in ("messages_ready", "messages_unacknowledged", "consumers")
-    )
+    ready = ready_in_words(queue.get("messages_ready"), queue.get("messages_dlx"))
+    unacked, consumers = (queue.get(name, "?") for name in ("messages_unacknowledged", "consumers"))
     # A classic queue has neither list. The default, of length 1, stands for its single replica.
     replicas = f"{len(queue.get('online', '1'))} of {len(queue.get('members', '1'))}"
     return f"{queue['vhost']} {queue['name']}", *map(str, (ready, unacked, limit, consumers)), replicas

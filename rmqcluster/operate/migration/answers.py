@@ -26,7 +26,7 @@ _POLICY = {
 _UNKNOWN: tuple[object, ...] = (None, "", [], "unknown", "undefined")  # how the API says that it has no value
 _NAMED = {"vhost": str, "name": str}
 _PUBLISHED = {"message_stats?": {"publish?": int}}
-_COUNTS = ("consumers?", "messages_ready?", "messages_unacknowledged?", "message_bytes?")
+_COUNTS = ("consumers?", "messages?", "messages_ready?", "messages_unacknowledged?", "message_bytes?")
 _ABOUT_VHOST = {"description?": str, "tags?": (str, list), "default_queue_type?": str}
 _SHAPES: Mapping[str, Mapping[str, Any]] = {
     "overview": {

@@ -11,6 +11,7 @@ from typing import Any
 
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Row, section
+from rmqcluster.cluster.core.queues.held import held_back
 from rmqcluster.cluster.core.queues.helpers import MIGRATION_ACCOUNT
 from rmqcluster.cluster.status.format import aligned
 from rmqcluster.operate.migration.journal import ForwarderReport
@@ -60,6 +61,7 @@ class MigrationProgress:
     clients: tuple[SourceClient, ...]
     troubles: tuple[str, ...]  # from the forwarder's report
     delayed: tuple[str, ...] = ()  # a line for each exchange that is known to hold delayed messages
+    held: tuple[str, ...] = ()  # a line for each queue with messages that no consumer can get now
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -74,6 +76,7 @@ class MigrationProgress:
         return [
             *(aligned(table) if len(table) > 1 else ()),
             *section("Delayed at the source", self.delayed),
+            *section("Held back at the source", self.held),
             *section("Not moved", self.not_moved),
             *(
                 section("Still connected to the source", clients)
@@ -140,7 +143,18 @@ def progress(
         for (vhost, name), count in sorted(activity.delayed.items())
         if count and vhost in routes
     )
-    return MigrationProgress(tuple(queues), tuple(uncopied), tuple(not_moved), clients, tuple(report.troubles), delayed)
+    held = tuple(_held_back(activity, routes))
+    troubles = tuple(report.troubles)
+    return MigrationProgress(tuple(queues), tuple(uncopied), tuple(not_moved), clients, troubles, delayed, held)
+
+
+def _held_back(activity: Activity, vhosts: Collection[str]) -> Iterator[str]:
+    """Yield a line for each queue of these vhosts that has messages which the forwarder cannot take."""
+    for (vhost, name), row in sorted(activity.queues.items()):
+        if vhost in vhosts and row["type"] == QUORUM and (count := held_back(row)):
+            yield printable(f"{vhost} {name}") + (
+                f": {count:,} dead letters or delayed retries; if they stay, repair its dead-letter route there"
+            )
 
 
 def _waits_for(route: ForwardedQueue, consumers: int | None, is_feeding: bool) -> str:
@@ -210,7 +224,7 @@ def blockers(now: MigrationProgress, before: MigrationProgress | None = None) ->
             reasons.append("; ".join(filter(None, (f"{queue.label}: {counts}", queue.waits_for))))
         elif (queue.forwarded, queue.published) != (earlier.forwarded, earlier.published):
             reasons.append(f"{queue.label}: it is still being published to")
-    return [*reasons, *now.delayed, *(_in_words(client) for client in now.clients if client.may_publish)]
+    return [*reasons, *now.delayed, *now.held, *(_in_words(client) for client in now.clients if client.may_publish)]
 
 
 def _in_words(client: SourceClient) -> str:

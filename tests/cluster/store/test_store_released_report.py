@@ -24,8 +24,10 @@ print(codec.sign("key", report, None, Secret("cookie")))
 @pytest.mark.parametrize(
     ("commit", "version", "unknown_kinds"),
     [
-        pytest.param("5bd46867", "0.14.0", [("refused",)], marks=pytest.mark.slow, id="0.14.0"),
-        pytest.param(releases.PREVIOUS, releases.PREVIOUS_VERSION, [], marks=pytest.mark.ci, id="previous"),
+        pytest.param("5bd46867", "0.14.0", [("refused", "dead_letters")], marks=pytest.mark.slow, id="0.14.0"),
+        pytest.param(
+            releases.PREVIOUS, releases.PREVIOUS_VERSION, [("dead_letters",)], marks=pytest.mark.ci, id="previous"
+        ),
     ],
 )
 def test_a_report_passes_through_the_release_whole(tmp_path, commit, version, unknown_kinds):
@@ -40,4 +42,5 @@ def test_a_report_passes_through_the_release_whole(tmp_path, commit, version, un
     )
     assert len(theirs.warnings) == len(troubled().warnings) > 0
     assert [gap.kinds for gap in theirs.unchecked] == unknown_kinds
-    assert replace(theirs, unchecked=()) == ours
+    queues = tuple(replace(queue, held_dead_letters=None) for queue in ours.queues)
+    assert replace(theirs, unchecked=()) == replace(ours, queues=queues)

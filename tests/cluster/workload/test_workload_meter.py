@@ -58,8 +58,8 @@ def test_refusals_are_bounded_and_keep_no_name_that_is_not_known_to_be_an_accoun
 
 def test_the_overflow_in_force_depends_on_the_queues_type():
     assert_in_erlang(
-        "rmqcluster_meter_sample",
-        """Refuses = fun rmqcluster_meter_sample:refuses_publishers/2,
+        "rmqcluster_meter_tools",
+        """Refuses = fun(Type, Overflows) -> rmqcluster_meter_tools:overflow(Type, Overflows) =/= <<"drop-head">> end,
         [Drop, Reject, Dlx] = [<<"drop-head">>, <<"reject-publish">>, <<"reject-publish-dlx">>],
         ArgumentAndPolicy = [[], [Drop], [Reject], [Dlx], [Drop, Reject], [Reject, Drop], [Reject, Dlx]],
         [false, false, true, false, true, false, false] = [Refuses(rabbit_quorum_queue, O) || O <- ArgumentAndPolicy],

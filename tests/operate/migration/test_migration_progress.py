@@ -52,6 +52,7 @@ def test_how_much_is_forwarded(route, target, is_feeding, full_at, allowed):
         {"queues": {"work": {"messages_ready": 1}}},
         {"queues": {"work": {"messages_unacknowledged": 1}}},
         {"queues": {"work": {"messages_unacknowledged": None}}, "asked": Backlog(0, 0)},
+        {"queues": {"work": {"type": "quorum", "messages": 40}}, "asked": Backlog(0, 0)},
         {"asked": Backlog(1, 0)},
         {"queues": {"work": {"type": "quorum", "messages_ready": 1}}, "asked": Backlog(0, 0)},
         {"queues": {"new": {"messages_ready": 1}}},

@@ -5,10 +5,11 @@
 %% messages: it reads the queue's own state.
 -module(rmqcluster_meter_queues).
 -export([read/2]).
--import(rmqcluster_meter_tools, [now_ms/0, attempt/1, grouped/1, largest/3, setting/2, query_replica/2]).
+-import(rmqcluster_meter_tools, [now_ms/0, attempt/1, grouped/1, largest/3, setting/2, limit/2, query_replica/2]).
 
 probing_ms() -> 4000.  % for all queues together; the rest stay unprobed
 weighed_max() -> 20.  % queues whose size on disk is measured: those with the oldest held messages
+counted_readings() -> 3.  % dead letters are counted over this many, since their queue shows the loss only later
 
 %% Returns {Reading, NextState}. Room is the state of rmqcluster_meter_room, and Before this module's previous state.
 read(Room, Before) ->
@@ -17,32 +18,39 @@ read(Room, Before) ->
     {Empty, Filled} = lists:partition(fun(Row) -> element(4, Row) =:= 0 end, ets:tab2list(queue_coarse_metrics)),
     Led = [{Name, Queue, Ready, Unacked} || {Name, Ready, Unacked, _, _} <- Filled,
         {ok, Queue} <- [rabbit_amqqueue:lookup(Name)], leads(Queue)],
-    Probes = maps:from_list([{Name, Probe} || {Name, Queue, Ready, Unacked} <- Led, now_ms() < Until,
+    Answers = maps:from_list([{Name, Probe} || {Name, Queue, Ready, Unacked} <- Led, now_ms() < Until,
         #{} = Probe
             <- [attempt(fun() ->
                 probe(amqqueue:get_type(Queue), Queue, Ready, Unacked, maps:get(Name, EarlierProbes, #{})) end)]]),
+    Probes = rmqcluster_meter_dead_letters:with_blockages(Answers, EarlierProbes),
     Unprobed = maps:from_list([{Name, true} || {Name, _, _, _} <- Led, not is_map_key(Name, Probes)]),
     Holds = holds(Probes, Unprobed, maps:get(holds, Before, #{})),
     Holders = grouped([{Name, holder(Pid, Hold)} || {{Pid, Name}, #{client := _} = Hold} <- maps:to_list(Holds)]),
     Weighed = largest(weighed_max(), fun(Name) -> longest(map_get(Name, Holders)) end, maps:keys(Holders)),
     Row = fun(Name, Queue, Ready, Unacked) ->
-        ProbeFields = maps:with([deliveries, head_expires, lowest_moves], maps:get(Name, Probes, #{})),
+        ProbeFields = maps:with([deliveries, head_expires, lowest_moves, held_dead_letters, held_at],
+            maps:get(Name, Probes, #{})),
         Bytes = case lists:member(Name, Weighed) of
             true -> rmqcluster_meter_room:disk_bytes(Queue, Room);
             false -> null
         end,
         ProbeFields#{ready => Ready, unacknowledged => Unacked, is_probed => is_map_key(Name, Probes),
-               disk_bytes => Bytes,
+               disk_bytes => Bytes, is_full => is_full(Queue, Ready),
                holders => largest(3, fun(#{silent_seconds := Silent, held_seconds := Age}) -> Silent + Age end,
                    maps:get(Name, Holders, []))}
     end,
-    Dropped = dropped_at_delivery_limit(),
+    Totals = rmqcluster_meter_dead_letters:totals(global_counters()),
+    [LastTotals | _] = EarlierTotals = maps:get(totals, Before, [Totals]),
+    DroppedAtLimit = [Count || #{strategy := disabled, reason := delivery_limit, count := Count}
+        <- rmqcluster_meter_dead_letters:since(LastTotals, Totals)],
     Reading = #{filled => maps:from_list([{Name, Row(Name, Queue, Ready, Unacked)}
                     || {Name, Queue, Ready, Unacked} <- Led]),
                 empty => [element(1, Counts) || Counts <- Empty],
                 consumers => consumer_counts(),
-                dropped => max(0, Dropped - maps:get(dropped, Before, Dropped))},
-    {Reading, #{probes => Probes, holds => Holds, dropped => Dropped}}.
+                dropped_at_limit => lists:sum(DroppedAtLimit),
+                dead_lettered => rmqcluster_meter_dead_letters:since(lists:last(EarlierTotals), Totals)},
+    NextTotals = lists:sublist([Totals | EarlierTotals], counted_readings()),
+    {Reading, #{probes => Probes, holds => Holds, totals => NextTotals}}.
 
 %% Counts the consumers on this broker, by queue.
 consumer_counts() ->
@@ -56,16 +64,19 @@ leads(Queue) ->
         Pid -> is_pid(Pid) andalso node(Pid) =:= node()
     end.
 
-%% Returns how many messages were dropped at a delivery limit without a dead-letter exchange. RabbitMQ counts these only
-%% for the whole broker. A counter's labels are a list before 4.2, and a map from then on.
-dropped_at_delivery_limit() ->
-    [Count] = [Count || {Labels, #{messages_dead_lettered_delivery_limit_total := Count}}
-        <- maps:to_list(global_counters()),
-        lists:member({dead_letter_strategy, disabled}, if is_map(Labels) -> maps:to_list(Labels); true -> Labels end)],
-    Count.
-
 global_counters() ->
     try seshat:counters(rabbit_global_counters) catch error:undef -> seshat:overview(rabbit_global_counters) end.
+
+%% Tells whether a queue has no room for another message of its average size.
+is_full(_, 0) -> false;
+is_full(Queue, Ready) ->
+    Ready >= limit(Queue, <<"max-length">>) orelse case limit(Queue, <<"max-length-bytes">>) of
+        null -> false;
+        BytesMax -> true =:= attempt(fun() ->
+            Statistics = ets:lookup_element(queue_metrics, amqqueue:get_name(Queue), 2),
+            proplists:get_value(message_bytes_ready, Statistics) * (Ready + 1) / Ready > BytesMax
+        end)
+    end.
 
 %% Reads a queue's state, and returns a map. Its `held` lists {Process, Count, Oldest} for each process that holds
 %% messages. Oldest identifies its oldest delivery, and stays the same until that is settled.
@@ -95,7 +106,9 @@ probe_quorum(State) ->
     Next = [Message || {ok, Message} <- [attempt(fun() -> rabbit_fifo:query_peek(1, State) end)]],
     Returns = [returns(Message)
         || Message <- Next ++ [HeldMessage || {_, {_, Messages}} <- CheckedOut, HeldMessage <- maps:values(Messages)]],
-    #{held => Held, deliveries => lists:max([0 | Returns]), head_expires => lists:any(fun expires/1, Next)}.
+    {DeadLetters, OldestDeadLetter} = rmqcluster_meter_dead_letters:held(State),
+    #{held => Held, deliveries => lists:max([0 | Returns]), head_expires => lists:any(fun expires/1, Next),
+      held_dead_letters => DeadLetters, oldest_dead_letter => OldestDeadLetter}.
 
 %% Returns how often a message of a quorum queue has been returned. The header's shape depends on the release.
 returns({_Timeout, Message}) -> returns(Message);

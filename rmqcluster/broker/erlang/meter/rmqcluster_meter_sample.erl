@@ -8,7 +8,7 @@
 %% - Open: {Node, {Client, VHost, connections | channels}, Count}.
 -module(rmqcluster_meter_sample).
 -export([take/1]).
--import(rmqcluster_meter_tools, [attempt/1, text/1, sums/1, grouped/1, largest/3, setting/2, limit/2]).
+-import(rmqcluster_meter_tools, [attempt/1, text/1, sums/1, grouped/1, largest/3, setting/2, limit/2, overflow/1]).
 
 queues_max() -> 3000.
 rows_max() -> 200.
@@ -25,11 +25,15 @@ take(#{<<"mark">> := IntendedParameter} = Options) ->
     ByResource = grouped([{{Resource, Measure}, {Client, Rate}} || {{Resource, Measure, Client}, Rate} <- Flows]),
     Open = [{Node, Key, Count}
         || {Node, #{clients := #{open := OfMember}}} <- Readings, {Key, Count} <- maps:to_list(OfMember)],
-    Queues = queues(Readings, ByResource),
+    Reported = reported(Readings),
+    Queues = queues(Readings, Reported, ByResource),
     Shown = largest(queues_max(), fun({_, Row}) -> weight(Row) end, Queues),
+    Losses = attempt(fun() ->
+        rmqcluster_meter_routes:losses([Queue || {Queue, _} <- Shown], Reported#{running => Running}) end),
     #{members => [member(Node, Reading, Open) || {Node, Reading} <- Readings],
       down => Members -- Running, silent => Running -- [Node || {Node, _} <- Readings],
-      queues => [Row || {_, Row} <- Shown], omitted_queues => length(Queues) - length(Shown),
+      queues => [with_loss(Row, amqqueue:get_name(Queue), Losses) || {Queue, Row} <- Shown],
+      omitted_queues => length(Queues) - length(Shown), has_routes => Losses =/= null,
       policies => policies([Queue || {Queue, _} <- Shown]),
       exchanges => exchanges(ByResource, Readings, Members),
       clients => clients(Readings, Open, Flows), limits => limits(Readings, Open),
@@ -51,11 +55,11 @@ member(Node, Reading, Open) ->
         shares(1, [{host_of(Client), Count}
             || {OpenOn, {Client, _, OpenMeasure}, Count} <- Open, OpenOn =:= Node, OpenMeasure =:= Measure])
     end,
+    DeadLetters = maps:with([dropped_at_limit, dead_lettered], maps:get(queues, Reading, #{})),
     maps:merge(Room#{node => Node, unread => [clients, room, queues, links] -- maps:keys(Reading),
                      most_connections => LargestUser(connections), most_channels => LargestUser(channels),
-                     refusals => maps:get(refusals, Reading, null),
-                     dropped_at_limit => case Reading of #{queues := #{dropped := Count}} -> Count; _ -> 0 end},
-        maps:with([seconds, counts_messages], Reading)).
+                     refusals => maps:get(refusals, Reading, null)},
+        maps:merge(DeadLetters, maps:with([seconds, counts_messages], Reading))).
 
 %% Drops a client's connection name, so that all connections of an account from one address count together.
 host_of({Account, Address, _}) -> {Account, Address, <<>>}.
@@ -69,19 +73,25 @@ total(Amounts) -> lists:sum([Amount || {_, Amount} <- Amounts]).
 
 %% Queues
 
-%% Returns {Queue, Row} for the classic queues, quorum queues and streams. One that is known to be empty and idle is
-%% left out, unless it is among a member's largest (its `footprints`).
-queues(Readings, ByResource) ->
+%% Merges what the members report, by queue: `rows` has {Leader, Row | empty}, and `consumers` their number.
+reported(Readings) ->
     Parts = [{Node, Part} || {Node, #{queues := Part}} <- Readings],
     Counts = maps:from_list(
         [{Name, {Node, empty}} || {Node, #{empty := Names}} <- Parts, Name <- Names]
         ++ [{Name, {Node, Row}} || {Node, #{filled := Rows}} <- Parts, {Name, Row} <- maps:to_list(Rows)]),
     Consumers = sums([Pair || {_, #{consumers := OfMember}} <- Parts, Pair <- maps:to_list(OfMember)]),
+    #{rows => Counts, consumers => Consumers}.
+
+%% Returns {Queue, Row} for the classic queues, quorum queues and streams. One that is known to be empty and idle is
+%% left out, unless it is among a member's largest (its `footprints`).
+queues(Readings, #{rows := Counts, consumers := Consumers}, ByResource) ->
     Notable = maps:from_keys([Name || {Name, _} <- maps:keys(ByResource)]
         ++ [Name || {_, #{room := #{footprints := [_ | _] = Rows}}} <- Readings, #{resource := Name} <- Rows], true),
     [{Queue, queue(Queue, LeaderAndRow, maps:get(Name, Consumers, 0), ByResource)} || Queue <- all_queues(),
         Name <- [amqqueue:get_name(Queue)], {_, Row} = LeaderAndRow <- [maps:get(Name, Counts, {<<>>, unknown})],
         Row =/= empty orelse is_map_key(Name, Notable), type(amqqueue:get_type(Queue)) =/= other].
+
+with_loss(Row, Name, Losses) -> case Losses of #{Name := DeadEnd} -> Row#{lost_at => DeadEnd}; _ -> Row end.
 
 %% Returns the records of all queues. Mnesia lists a classic queue whose member is down only among the durable ones.
 all_queues() ->
@@ -100,7 +110,7 @@ queue(Queue, {Leader, Reported}, Consumers, ByResource) ->
     Counts = case Reported of
         unknown -> #{is_uncounted => true};
         empty -> #{};
-        #{is_probed := IsProbed} -> (maps:remove(is_probed, Reported))#{is_unprobed => not IsProbed}
+        #{is_probed := IsProbed} -> (maps:without([is_probed, is_full], Reported))#{is_unprobed => not IsProbed}
     end,
     Fields = Counts#{leader => Leader, consumers => Consumers, policy => policy_name(Queue),
         fixed_overflow => fixed_overflow(Queue), max_length => limit(Queue, <<"max-length">>),
@@ -112,17 +122,11 @@ queue(Queue, {Leader, Reported}, Consumers, ByResource) ->
         has_ttl => limit(Queue, <<"message-ttl">>) =/= null,
         dead_letters => setting(Queue, <<"dead-letter-exchange">>) =/= [],
         drops_head => min(limit(Queue, <<"max-length">>), limit(Queue, <<"max-length-bytes">>)) =/= null
-            andalso not refuses_publishers(amqqueue:get_type(Queue), setting(Queue, <<"overflow">>))},
+            andalso overflow(Queue) =:= <<"drop-head">>},
     NonDefault = maps:filter(fun(_, Value) -> not lists:member(Value, [0, false, null, [], <<>>]) end, Fields),
     Type = type(amqqueue:get_type(Queue)),
     NonDefault#{vhost => text(VHost), name => text(QueueName), type => Type,
         delivery_limit => delivery_limit(Type, Queue)}.
-
-%% Tells whether a queue refuses publishers at its length limit, given the overflows of its argument and its policy.
-%% In a quorum queue the policy wins, and reject-publish-dlx acts as drop-head. In a classic queue the argument wins.
-refuses_publishers(_, []) -> false;
-refuses_publishers(rabbit_quorum_queue, Overflows) -> lists:last(Overflows) =:= <<"reject-publish">>;
-refuses_publishers(_, [Overflow | _]) -> Overflow =/= <<"drop-head">>.
 
 %% Returns the queue's overflow setting if no ordinary policy can override it, and otherwise null. A classic queue's
 %% argument wins over all policies, and a quorum queue's over none. An operator policy wins over ordinary ones.
@@ -145,10 +149,10 @@ delivery_limit(quorum, Queue) ->
     end;
 delivery_limit(_, _) -> null.
 
-%% Returns a sort key for which queues stay in the sample: those with holders or redeliveries, and then the busiest.
+%% Returns a sort key for which queues stay in the sample: those that seem stuck, and then the busiest.
 weight(Row) ->
-    {is_map_key(holders, Row) orelse is_map_key(redeliver_rate, Row),
-     lists:sum(maps:values(maps:with([ready, unacknowledged, publish_rate], Row)))}.
+    {is_map_key(holders, Row) orelse is_map_key(redeliver_rate, Row) orelse is_map_key(held_at, Row),
+     lists:sum(maps:values(maps:with([ready, unacknowledged, held_dead_letters, publish_rate], Row)))}.
 
 policy_name(Queue) ->
     case amqqueue:get_policy(Queue) of [_ | _] = Policy -> text(proplists:get_value(name, Policy)); _ -> null end.

@@ -1,6 +1,7 @@
 %% Helpers that the meter's modules share.
 -module(rmqcluster_meter_tools).
--export([now_ms/0, attempt/1, text/1, add/3, sums/1, grouped/1, largest/3, setting/2, limit/2, query_replica/2]).
+-export([now_ms/0, attempt/1, text/1, add/3, sums/1, grouped/1, largest/3]).
+-export([setting/2, limit/2, overflow/1, query_replica/2]).
 
 now_ms() -> erlang:monotonic_time(millisecond).
 
@@ -41,6 +42,15 @@ setting(Queue, Key) ->
 
 %% Returns the lowest of a queue's limits for this key, or null if it has none. In Erlang, any number sorts before null.
 limit(Queue, Key) -> lists:min([null | [Value || Value <- setting(Queue, Key), is_integer(Value), Value >= 0]]).
+
+%% Returns what a queue does at its length limit.
+overflow(Queue) -> overflow(amqqueue:get_type(Queue), setting(Queue, <<"overflow">>)).
+
+%% In a quorum queue the policy wins, and reject-publish-dlx acts as drop-head. In a classic queue the argument wins.
+overflow(_, []) -> <<"drop-head">>;
+overflow(rabbit_quorum_queue, Overflows) ->
+    case lists:last(Overflows) of <<"reject-publish">> -> <<"reject-publish">>; _ -> <<"drop-head">> end;
+overflow(_, [Overflow | _]) -> Overflow.
 
 %% Applies Read to the state of a local replica, and returns the result, or null if Read fails. Read runs in the
 %% replica's own process, which an uncaught exception would crash.

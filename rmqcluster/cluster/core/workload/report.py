@@ -28,6 +28,7 @@ class WarningKind(StrEnum):
     CONNECTIONS = auto()  # connections or channels churn, leak, or approach a limit
     LINK = auto()  # a shovel or a federation link is down
     REFUSED = auto()  # the brokers keep refusing a client's logins or requests
+    DEAD_LETTERS = auto()  # a queue holds dead letters that it cannot pass on
 
 
 class SubjectType(StrEnum):
@@ -167,6 +168,7 @@ class BusyQueue:
     deliver_rate: float | None
     ack_rate: float | None
     redeliver_rate: float | None
+    held_dead_letters: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

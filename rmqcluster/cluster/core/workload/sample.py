@@ -30,6 +30,53 @@ class MessageHolder:
     is_channel: bool = True  # False for a consumer of AMQP 1.0 or MQTT, and for a local shovel
 
 
+class DeadEndCause(StrEnum):
+    """Why dead letters do not arrive."""
+
+    NO_EXCHANGE = auto()
+    NO_ROUTE = auto()
+    CYCLE = auto()  # they would return to a queue that they have left without being rejected
+    FULL = auto()  # the target refuses them
+    DROPS_HEAD = auto()  # the target deletes its oldest messages to take them
+    UNAVAILABLE = auto()
+    UNKNOWN = auto()  # the process that forwards them did not say
+
+
+class DeadLetterStrategy(StrEnum):
+    """How a queue passes its dead letters on."""
+
+    AT_MOST_ONCE = auto()
+    AT_LEAST_ONCE = auto()
+    FALLEN_BACK = auto()  # at-most-once, because at-least-once was asked for without `reject-publish`
+    DISABLED = auto()  # only in RabbitMQ's counts: there is no dead-letter exchange, or it does not exist
+
+
+@dataclass(frozen=True, slots=True)
+class DeadEnd:
+    """The place on their route that a queue's dead letters do not get past."""
+
+    cause: DeadEndCause
+    exchange: str  # the queue's dead-letter exchange
+    strategy: DeadLetterStrategy = DeadLetterStrategy.AT_MOST_ONCE
+    target: str = ""  # the queue that does not keep them
+    keys: tuple[str, ...] = ()  # some of the routing keys that end here, if they are known
+    is_partial: bool = False  # dead letters with other keys do not end here
+    is_exchange_fixed: bool = False  # it is set by an argument of the queue, which no policy overrides
+    is_key_fixed: bool = False  # likewise
+    # The exchange's type and other properties, as in a definitions file.
+    declaration: Mapping[str, object] = field(default_factory=dict, hash=False)
+
+
+@dataclass(frozen=True, slots=True)
+class DeadLetterCount:
+    """How many messages the queues of one type have dead-lettered on a member, during the last three samples."""
+
+    type: str
+    strategy: DeadLetterStrategy
+    reason: str  # rejected, expired, maxlen or delivery_limit
+    count: int
+
+
 @dataclass(frozen=True, slots=True)
 class QueueSample:
     """The counts, rates and settings of one queue."""
@@ -66,6 +113,9 @@ class QueueSample:
     is_exclusive: bool = False
     is_auto_delete: bool = False
     has_single_active_consumer: bool = False
+    held_dead_letters: int = 0  # those that it keeps until they arrive; they are not among its `messages`
+    held_at: DeadEnd | None = None  # where the oldest of them has been waiting since the previous sample
+    lost_at: DeadEnd | None = None  # where its dead letters are lost, if it has any
 
     @property
     def subject(self) -> Subject:
@@ -164,6 +214,7 @@ class MemberSample:
     footprints: tuple[Footprint, ...] | None = None
     refusals: tuple[ClientRefusal, ...] | None = ()  # the most frequent ones
     version: str = ""  # of RabbitMQ
+    dead_lettered: tuple[DeadLetterCount, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -245,3 +296,4 @@ class Sample:
     is_changing: bool = False  # an operation or a rollout is under way, or the accounts are yet to be created
     receiving: frozenset[str] = frozenset()  # members to which replicas are being copied
     settling: frozenset[str] = frozenset()  # members that have lately booted or received replicas
+    has_routes: bool = True  # the routes of dead letters could be followed, so the queues' `lost_at` is known
