@@ -19,7 +19,7 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.notes import STUCK_LABELS_MAX, announced_label
 from rmqcluster.cluster.core.workload.report import WarningKind
 from rmqcluster.cluster.status.format import short_name, shown
-from rmqcluster.cluster.status.queue_problems import Queue
+from rmqcluster.cluster.status.queue_problems import Queue, ready_in_words
 from rmqcluster.cluster.status.warnings import covers_queues, gap_line, gaps, kinds_of_queue, summary_line
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.queue_listing import list_queues
@@ -103,12 +103,13 @@ def _problem(queue: Queue, stuck: tuple[str, ...]) -> str:
 def _cells(queue: Queue, problem: str, kinds: list[WarningKind]) -> tuple[str, ...]:
     """Return the queue's row of the table, in the order of `COLUMNS`."""
     warning = f"warning: {', '.join(kinds)}" if kinds else ""
-    counts = (queue.ready, queue.unacknowledged, queue.consumers)
+    counts = (queue.unacknowledged, queue.consumers)
     return (
         shown(f"{queue.vhost} {queue.name}", NAME_CHARACTERS),
         shown(queue.type, NAME_CHARACTERS),
         shown(short_name(queue.leader), NAME_CHARACTERS) if queue.leader else "-",
         f"{len(queue.online)}/{len(queue.replicas)}",
+        ready_in_words(queue.ready, queue.held_dead_letters),
         *("?" if count is None else str(count) for count in counts),
         "; ".join(filter(None, (shown(problem), warning))) or "-",
     )

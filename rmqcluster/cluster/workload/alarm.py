@@ -18,7 +18,7 @@ from rmqcluster.cluster.core.workload.report import (
     WorkloadWarning,
 )
 from rmqcluster.cluster.core.workload.sample import MessageHolder, QueueSample, Segments
-from rmqcluster.cluster.workload import alarm_remedies, remedies, words
+from rmqcluster.cluster.workload import alarm_remedies, dead_ends, remedies, words
 from rmqcluster.cluster.workload.check import MINUTE, Check, Findings
 from rmqcluster.cluster.workload.forecast import DISK, MEMORY, WINDOWS, Forecast
 from rmqcluster.cluster.workload.series import SLICES
@@ -188,6 +188,9 @@ def _remedy(check: Check, forecast: Forecast, main_cause: _Cause | None) -> Iter
     queue = main_cause.queue
     if _pinning_holder(check, forecast, queue):
         yield from alarm_remedies.for_pinned_log(check.sample, forecast, queue)
+    elif queue.held_at and queue.held_dead_letters > queue.messages:
+        yield RemedyStep(f"That queue holds dead letters, because {dead_ends.reason(queue.held_at)}")
+        yield from dead_ends.remedy(check.sample, queue, queue.held_at)
     elif queue.type != "stream":
         yield from alarm_remedies.for_backlog(check.sample, forecast, queue, main_cause.size)
     elif main_cause.segments:

@@ -37,7 +37,8 @@ _AMQP_HEADER = b"AMQP\0\0\x09\x01"
 # With statistics off, queues have counts only with `enable_queue_totals`. A new queue has none yet.
 _QUEUES = (
     "/api/queues?enable_queue_totals=true&columns=vhost,name,type,durable,auto_delete,exclusive,arguments,policy,"
-    "operator_policy,state,consumers,messages_ready,messages_unacknowledged,message_bytes,message_stats.publish"
+    "operator_policy,state,consumers,messages,messages_ready,messages_unacknowledged,message_bytes,"
+    "message_stats.publish"
 )
 _EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,durable,auto_delete,internal,arguments"
 _DELAYS = "/api/exchanges?disable_stats=true&columns=vhost,name,type,arguments,messages_delayed"
