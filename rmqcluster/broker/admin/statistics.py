@@ -12,11 +12,12 @@ from rmqcluster.errors import BrokerUnavailable
 
 Answer = TypeVar("Answer")
 # Both parts are temporary children, which their supervisors forget and cannot restart.
-RESTART = ToolCommand(
-    "rabbitmqctl eval '[begin rpc:multicall(supervisor, terminate_child, [Top, Part]), "
-    "rpc:multicall(Top, start_child, []) end || {Top, Part} <- "
-    "[{rabbit_mgmt_agent_sup_sup, rabbit_mgmt_agent_sup}, {rabbit_mgmt_sup_sup, rabbit_mgmt_sup}]], ok.'"
+_RESTART_PARTS = (
+    "[begin rpc:multicall(supervisor, terminate_child, [Top, Part]), rpc:multicall(Top, start_child, []) end "
+    "|| {Top, Part} <- [{rabbit_mgmt_agent_sup_sup, rabbit_mgmt_agent_sup}, "
+    "{rabbit_mgmt_sup_sup, rabbit_mgmt_sup}]], ok."
 )
+RESTART = ToolCommand(f"rabbitmqctl eval '{_RESTART_PARTS}'")
 
 
 def without_statistics(path: str) -> str:
