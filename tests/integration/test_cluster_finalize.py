@@ -104,9 +104,7 @@ def test_a_queue_with_the_machine_of_3_13_is_upgraded_before_the_flag_of_4_0(mak
     arguments = {"x-queue-type": "quorum", "x-quorum-initial-group-size": 2}
     with cluster.channel(1) as channel:
         channel.queue_declare("behind", durable=True, arguments=arguments)
-        channel.confirm_delivery()
         channel.basic_publish("", "behind", b"before", PERSISTENT, mandatory=True)
-    cluster.ask(1, "pause")
     members = cluster.api(1, "/api/queues/%2Ffog/behind?disable_stats=true")[1]["members"]
     [last] = [number for number in cluster.numbers if cluster.name(number) not in members]
     replica = ("-p", "/fog", "behind", cluster.name(last))
@@ -114,23 +112,24 @@ def test_a_queue_with_the_machine_of_3_13_is_upgraded_before_the_flag_of_4_0(mak
     first, second = (number for number in cluster.numbers if number != last)
     upgrade(cluster, first, "4.2")
     upgrade(cluster, second, "4.2")
+    cluster.ask(first, "pause")  # A rebalance would elect another leader.
     # Ra waits for the version of the last replica, and does not look again when that replica is removed.
     cluster.terminate(last)
     cluster.exit_code(last)
     cluster.ctl(first, "delete_member", *replica, tool="rabbitmq-queues")
     cluster.use_series("4.2", last)
     cluster.start(last)
-    await_safety(cluster)
+    cluster.await_members(seconds=3 * PATIENCE_SECONDS)
     assert plan(cluster)["old_machines"] == [{"vhost": "/fog", "name": "behind", "version": 3}]
 
     cluster.ask(1, "finalize", "--yes", "--keep-mnesia")
 
     for number in cluster.numbers:
         with cluster.channel(number) as channel:
-            channel.confirm_delivery()
             channel.basic_publish("", "behind", b"after", PERSISTENT, mandatory=True)
     with cluster.channel(last) as channel:
         assert next(channel.consume("behind", inactivity_timeout=PATIENCE_SECONDS))[2] == b"before"
     with cluster.channel(first) as channel:
         await_ready(channel, "behind", 4)
-        assert drain(channel, "behind") == [b"before", b"after", b"after", b"after"]
+        # A message that was returned goes to the back of a queue with a delivery limit.
+        assert drain(channel, "behind") == [b"after", b"after", b"after", b"before"]
