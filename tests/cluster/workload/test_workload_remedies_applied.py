@@ -10,8 +10,7 @@ import pytest
 from pika.exceptions import AMQPError
 
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
-from tests.cluster.workload.simulated_workload import MIB
-from tests.integration.remedies_rig import (
+from tests.cluster.workload.remedies_rig import (
     close,
     commands_of,
     policy_of,
@@ -22,6 +21,7 @@ from tests.integration.remedies_rig import (
     warnings_of,
     with_queues,
 )
+from tests.cluster.workload.simulated_workload import MIB
 from tests.support import other_protocols, workload_rig
 from tests.support.common import PATIENCE_SECONDS, never, wait_until
 from tests.support.workload_rig import PERSISTENT, VHOST
