@@ -22,6 +22,7 @@ from rmqcluster.broker.conf import distribution, first_account, sni
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
+from rmqcluster.broker.node import boot_step
 from rmqcluster.broker.node.boot_evidence import BootEvidence
 from rmqcluster.broker.node.boot_progress import BootProgress
 from rmqcluster.broker.node.output import OutputPipe
@@ -125,6 +126,8 @@ class RabbitProcess:
             inherited = self.scripts.first_on_path(self._inherited)
             environment = broker_environment(self._settings, inherited, self._conf_directory, self._notify_socket)
             environment |= sni.write(self._conf_directory, self._settings, self.scripts)
+            environment["ERL_AFLAGS"] += f" {boot_step.FLAGS}"
+            step_arguments = boot_step.write(self._conf_directory, boot, self.scripts.version)
             self._start_epmd(environment)
             self._child = self._spawn(
                 # The flags for distribution go on the command line. In ERL_AFLAGS, the helper node that the
@@ -132,6 +135,7 @@ class RabbitProcess:
                 [
                     self.scripts.path("rabbitmq-server"),
                     *distribution.for_broker(self._settings.tls, self._conf_directory),
+                    *step_arguments,
                 ],
                 env=environment,
                 cwd=self._settings.paths.mnesia_base,

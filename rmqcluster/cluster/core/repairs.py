@@ -127,10 +127,19 @@ REPAIRS = (
     Repair(
         OperationKind.REBUILD_REPLICA,
         part_faults.to_rebuild,
-        "a replica keeps crashing",
+        part_faults.CRASHING,
         partial(_delete_replica, "rabbitmq-queues delete_member"),
         at_once=1,
         counted_seconds=86400.0,
+    ),
+    Repair(
+        OperationKind.REBUILD_REPLICA,
+        part_faults.diverged_to_rebuild,
+        part_faults.DIVERGED,
+        partial(_delete_replica, "rabbitmq-queues delete_member"),
+        at_once=1,
+        counted_seconds=86400.0,
+        caution="only while the queue's other replicas run, ",
     ),
     Repair(
         OperationKind.REBUILD_REPLICA,

@@ -314,7 +314,7 @@ def needed_disk(o: Observation, node: str) -> Blocker | None:
     if o.queues is None or not is_current(o):
         return None
     report = o.queues
-    crashed = {(part.vhost, part.name, part.node) for part in report.down_parts if part.has_crashed and part.lasting}
+    crashed = {(part.vhost, part.name, part.node) for part in report.down_parts if part.is_unusable and part.lasting}
 
     def needs_it(queue: queue_facts.QueueFacts) -> bool:
         """Tell whether the queue stays without a majority although all its other members run."""

@@ -31,6 +31,7 @@ _RUNS_UP_TO: dict[str, Series] = {
     "dropping the link to a frozen broker early": NEWEST,
     "keeping leaders on a slow link": NEWEST,
     "limiting the memory of a copy": NEWEST,
+    "finding the replicas of deleted queues": NEWEST,
     "checking an upgrade's requirements": NEWEST,
     "moving messages inside the broker": NEWEST,
     "converting queues": NEWEST_FENCED,

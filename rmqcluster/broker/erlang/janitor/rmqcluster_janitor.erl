@@ -114,8 +114,10 @@ note(Kind, Format, Arguments) ->
     ets:insert(rmqcluster_notes, {erlang:unique_integer([positive, monotonic]), Kind, Text}),
     ets:info(rmqcluster_notes, size) > notes_max() andalso ets:delete(rmqcluster_notes, ets:first(rmqcluster_notes)).
 
-%% Returns the latest notes of this boot, each as [Serial, Kind, Text].
-notes() -> [tuple_to_list(Note) || ets:whereis(rmqcluster_notes) =/= undefined, Note <- ets:tab2list(rmqcluster_notes)].
+%% Returns the latest notes of this boot, each as [Serial, Kind, Text], with those of rmqcluster_stale.erl.
+notes() ->
+    Own = [Note || ets:whereis(rmqcluster_notes) =/= undefined, Note <- ets:tab2list(rmqcluster_notes)],
+    [tuple_to_list(Note) || Note <- lists:sort(Own ++ application:get_env(rmqcluster, notes, []))].
 
 serves() -> rabbit_boot_state:get() =:= ready.
 

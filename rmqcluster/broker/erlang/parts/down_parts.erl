@@ -75,19 +75,25 @@ fun(QuorumQueues) ->
     end,
 
     Loading = [element(1, Row) || Row <- ets:tab2list(ra_state), lists:member(element(2, Row), [init, recover])],
-    %% Describes a replica of a quorum queue that is stopped or still loading. start_parts.erl records its crashes.
+    %% stale/rmqcluster_stale.erl finds the replicas that have the log of a deleted queue.
+    Diverged = [RaName || {RaName, UId} <- maps:to_list(application:get_env(rmqcluster, diverged, #{})),
+        (catch ra_directory:uid_of(quorum_queues, RaName)) =:= UId],
+    %% Describes a replica of a quorum queue that has diverged, is stopped or is still loading. start_parts.erl records
+    %% its crashes.
     Replica = fun(RaName, {resource, VHost, queue, Name}) ->
         CrashKey = {rmqcluster_crashed_until, RaName, catch ra_directory:uid_of(quorum_queues, RaName)},
         Part = #{kind => replica, vhost => VHost, name => Name,
             has_crashed => persistent_term:get(CrashKey, Now) > Now},
-        case whereis(RaName) of
-            undefined -> Part#{state => stopped};
-            Pid -> Part#{state => starting, process => list_to_binary(pid_to_list(Pid))}
+        case {lists:member(RaName, Diverged), whereis(RaName)} of
+            {true, _} -> Part#{state => damaged, evidence => <<"the log was that of a deleted queue">>};
+            {false, undefined} -> Part#{state => stopped};
+            {false, Pid} -> Part#{state => starting, process => list_to_binary(pid_to_list(Pid))}
         end
     end,
     Replicas = fun() ->
         [Replica(RaName, Resource) || {{RaName, _}, Resource, Nodes} <- QuorumQueues,
-            whereis(RaName) =:= undefined orelse lists:member(RaName, Loading), lists:member(node(), Nodes)]
+            whereis(RaName) =:= undefined orelse lists:member(RaName, Loading) orelse lists:member(RaName, Diverged),
+            lists:member(node(), Nodes)]
     end,
 
     %% Returns [Part] if the stream's replica has a mark of damage that still applies; it fails if there is no mark.

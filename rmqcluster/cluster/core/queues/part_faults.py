@@ -17,6 +17,8 @@ from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
 LABEL_CHARACTERS = 120  # a note is cut off at 400 characters, which must leave room for the command at its end
 ADMITTING_CLIENTS = (PartKind.VHOST, PartKind.LISTENER)  # while one of these is down, clients are refused
+CRASHING = "a replica keeps crashing"
+DIVERGED = "a replica has the log of a deleted queue"
 # Halts the Erlang VM after half a second, so that the answer gets out first. It does not flush, because that
 # could wait for the very file that hangs.
 HALT_SOON = "timer:apply_after(500, erlang, halt, [0, [{flush, false}]])"
@@ -27,13 +29,23 @@ def to_restart(kind: PartKind, report: QueueReport) -> tuple[str, ...]:
 
     That stops nothing, so it is safe on any number of members at once.
     """
-    down = {part.label for part in report.down_parts if part.kind is kind and part.needs_repair}
+    startable = (part for part in report.down_parts if part.kind is kind and not part.has_diverged)
+    down = {part.label for part in startable if part.needs_repair}
     return tuple(sorted(down.difference(to_rebuild(report))))
 
 
 def to_rebuild(report: QueueReport) -> tuple[str, ...]:
     """Return the labels of the replicas that a restart has not helped, and that the others can safely replace."""
-    return tuple(sorted(replica.label for replica, obstacle in _crashing(report).items() if not obstacle))
+    return tuple(sorted(replica.label for replica in _replaceable(report) if not replica.has_diverged))
+
+
+def diverged_to_rebuild(report: QueueReport) -> tuple[str, ...]:
+    """Return the labels of the replicas that have a deleted queue's log, and that the others can safely replace."""
+    return tuple(sorted(replica.label for replica in _replaceable(report) if replica.has_diverged))
+
+
+def _replaceable(report: QueueReport) -> list[DownPart]:
+    return [replica for replica, obstacle in _unusable(report).items() if not obstacle]
 
 
 def replicas_to_repair(report: QueueReport) -> set[tuple[str, str, str]]:
@@ -43,18 +55,20 @@ def replicas_to_repair(report: QueueReport) -> set[tuple[str, str, str]]:
 
 
 @cache_last
-def _crashing(report: QueueReport) -> Mapping[DownPart, str]:
-    """Return each replica that keeps crashing with the reason why it must not be rebuilt, or with "" if it may be."""
-    crashing = [part for part in report.down_parts if part.has_crashed and part.needs_repair]
-    if not crashing:
+def _unusable(report: QueueReport) -> Mapping[DownPart, str]:
+    """Return each replica that keeps crashing or has diverged, with the reason why it must not be rebuilt, or ""."""
+    unusable = [part for part in report.down_parts if part.is_unusable and part.needs_repair]
+    if not unusable:
         return {}
-    affected_nodes = {part.node for part in report.down_parts if part.kind is PartKind.REPLICA} - report.accepted_damage
+    # The cause of a divergence is known, and each member may have missed the deletion of another queue.
+    replicas = (part for part in report.down_parts if part.kind is PartKind.REPLICA)
+    affected_nodes = {part.node for part in replicas if not part.has_diverged} - report.accepted_damage
     affected_nodes |= {part.node for part in report.down_parts if part.state is PartState.UNKNOWN}
     if len(affected_nodes) > max(1, len(report.members) // 2):
-        return dict.fromkeys(crashing, "replicas are down or unknown on most members, which points to a common cause")
+        return dict.fromkeys(unusable, "replicas are down or unknown on most members, which points to a common cause")
     queues = {(queue.vhost, queue.name): queue for queue in report.queues}
     room = DiskRoom(report)
-    return {part: _obstacle(queues[part.vhost, part.name], part.node, report, room) for part in crashing}
+    return {part: _obstacle(queues[part.vhost, part.name], part.node, report, room) for part in unusable}
 
 
 def _obstacle(queue: QueueFacts, node: str, report: QueueReport, room: DiskRoom) -> str:
@@ -98,11 +112,19 @@ def notes(report: QueueReport, *, has_older_member: bool = False) -> Iterator[Qu
         log_advice = Advice("check its load, and read its log: ", _logs(silent))
         yield QueueNote(f"STUCK, a plugin does not answer: {_first(silent)}", log_advice, NoteKind.STUCK)
     yield from damaged_streams.notes(report)
-    crashing = _crashing(report)
-    for obstacle in sorted(set(crashing.values()) - {""}):
-        blocked = [replica for replica in crashing if crashing[replica] == obstacle]
-        log_advice = Advice("delete none of its files; look for the cause: ", _logs(blocked))
-        yield QueueNote(f"a replica keeps crashing and is NOT REBUILT, as {obstacle}: {_first(blocked)}", log_advice)
+    yield from _not_rebuilt(report)
+
+
+def _not_rebuilt(report: QueueReport) -> Iterator[QueueNote]:
+    """Yield a note for each fault of replicas and each obstacle to their rebuild."""
+    blocked: dict[tuple[str, str], list[DownPart]] = {}
+    for replica, obstacle in _unusable(report).items():
+        if obstacle:
+            fault = DIVERGED if replica.has_diverged else CRASHING
+            blocked.setdefault((fault, obstacle), []).append(replica)
+    for (fault, obstacle), replicas in sorted(blocked.items()):
+        log_advice = Advice("delete none of its files; look for the cause: ", _logs(replicas))
+        yield QueueNote(f"{fault} and is NOT REBUILT, as {obstacle}: {_first(replicas)}", log_advice)
 
 
 def _recoveries(starting: list[DownPart], has_older_member: bool) -> Iterator[QueueNote]:

@@ -30,7 +30,7 @@ class PartState(StrEnum):
     STARTING = auto()  # it is loading its data
     CLOSED = auto()  # a listener that was suspended or removed, perhaps on purpose
     SILENT = auto()  # a plugin whose Erlang supervisor does not answer, as when its start hangs
-    DAMAGED = auto()  # a stream's replica whose readers would stop before its end
+    DAMAGED = auto()  # a stream's replica whose readers would stop before its end, or a quorum queue's that diverged
     UNKNOWN = auto()  # stands for all parts of a broker that could not list them
 
 
@@ -65,6 +65,16 @@ class DownPart:
         if self.kind is PartKind.STREAM:
             return f"stream {shell_word(self.vhost)} {self.name} on {self.node}"
         return f"queue {shell_word(self.vhost)} {self.name} on {self.node}"
+
+    @property
+    def has_diverged(self) -> bool:
+        """Whether this is a quorum queue's replica with the log of a deleted queue of that name. It may still run."""
+        return self.kind is PartKind.REPLICA and self.state is PartState.DAMAGED
+
+    @property
+    def is_unusable(self) -> bool:
+        """Whether this is a quorum queue's replica that a restart does not help."""
+        return self.has_crashed or self.has_diverged
 
     @property
     def needs_repair(self) -> bool:

@@ -1,0 +1,15 @@
+%% Runs before RabbitMQ starts: loads the modules in Sources, and adds them to the application `rabbit`, which then runs
+%% their boot step. CompileOn is compile_module.erl. If this fails, the broker boots without them.
+fun(CompileOn, Sources) ->
+    try
+        Compiled = [CompileOn(node(), list_to_binary(Source), 60000) || Source <- Sources],
+        ok = code:atomic_load([{Name, "", Code} || {Name, Code} <- Compiled]),
+        %% After a power cut, another member may ask this one before it has reached the boot step itself.
+        rmqcluster_stale_evidence:new_cache(),
+        {ok, [{application, rabbit, Keys}]} = file:consult(code:where_is_file("rabbit.app")),
+        Modules = proplists:get_value(modules, Keys) ++ proplists:get_keys(Compiled),
+        ok = application:load({application, rabbit, lists:keystore(modules, 1, Keys, {modules, Modules})})
+    catch _:Reason ->
+        io:format(standard_error, "rmqcluster cannot look for replicas of deleted queues: ~0tP~n", [Reason, 14])
+    end
+end.

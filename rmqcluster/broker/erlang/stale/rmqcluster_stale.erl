@@ -1,0 +1,236 @@
+%% Keeps a stale replica, that of a quorum queue which was deleted while this broker was away, out of the queue that has
+%% taken its name. Raft would take the two for one, and the longer log would win.
+%%
+%% - At a boot, it is archived before RabbitMQ starts the queues. RabbitMQ then makes an empty one, as for any queue
+%%   that was declared in this broker's absence.
+%% - While this broker is cut off from a majority, which could delete queues, its replicas are *paused*. They could
+%%   commit nothing anyway. Each goes on as soon as another member vouches for it, and a stale one is replaced.
+%% - One that has run beside the new queue has *diverged*. It may have voted, so it is only stopped, and
+%%   parts/down_parts.erl reports it. The lease holder removes it from the queue before it makes a new one.
+%%
+%% rmqcluster_stale_evidence.erl tells which replicas are stale. Without evidence, a replica runs.
+-module(rmqcluster_stale).
+-export([before_recovery/0]).
+
+-rabbit_boot_step({rmqcluster_stale, [{description, "archive the replicas of deleted queues"},
+    {mfa, {rmqcluster_stale, before_recovery, []}}, {requires, core_initialized}, {enables, recovery}]}).
+
+boot_answer_ms() -> 30000.
+answer_ms() -> 5000.
+epmd_answer_ms() -> 500.
+first_interval_ms() -> 250.  % between two checks; it doubles, and begins again when a member returns
+patient_interval_ms() -> 8000.  % from here on, no replica waits for a linked member that does not answer
+longest_interval_ms() -> 3600000.
+notes_max() -> 20.
+
+%% The boot step. It runs again whenever the application `rabbit` is started, as after a pause in a minority on Mnesia.
+before_recovery() ->
+    attempt(fun() ->
+        whereis(rmqcluster_stale) =:= undefined andalso proc_lib:start(erlang, apply, [fun start/0, []]),
+        %% Ra may still be writing the recovered log into the replicas' directories.
+        _ = (catch ra_log_segment_writer:await(ra_log_segment_writer)),
+        {Findings, _} = rmqcluster_stale_evidence:survey(linked(rabbit_nodes:list_members()), boot_answer_ms()),
+        archive([{RaName, UId} || {RaName, UId, {stale, _, _}} <- Findings])
+    end, ok),
+    _ = (catch rmqcluster_stale ! booting),
+    ok.
+
+start() ->
+    register(rmqcluster_stale, self()),
+    group_leader(whereis(init), self()),  % or it would end with the application
+    ok = net_kernel:monitor_nodes(true),
+    proc_lib:init_ack(ok),
+    watch(#{members => [], lost => [], paused => #{}}, first_interval_ms()).
+
+%% Follows the links to other members, and checks the replicas after each return. The state has the cluster's `members`,
+%% those whose link was `lost` and that have not answered since, and the process of each `paused` replica by its name.
+watch(#{lost := Lost} = State, IntervalMs) ->
+    %% A broker that was frozen has only until its links are made again.
+    process_flag(priority, high),
+    receive
+        {nodedown, Node} ->
+            Later = State#{lost := lists:usort([Node | Lost])},
+            %% A check now would wait for the link that breaks next, and so delay the pause.
+            case is_cut_off(Later) andalso rabbit_boot_state:get() =:= ready of
+                true -> watch(attempt(fun() -> pause(Later) end, Later), 0);
+                false -> watch(Later, max(IntervalMs, answer_ms()))
+            end;
+        {nodeup, _} -> watch(State, 0);
+        booting -> watch(State, 0);
+        _LateReply -> watch(State, IntervalMs)
+    after IntervalMs ->
+        process_flag(priority, normal),
+        IsPatient = IntervalMs < patient_interval_ms(),
+        NextMs = min(max(2 * IntervalMs, first_interval_ms()), longest_interval_ms()),
+        case rabbit_boot_state:get() of
+            ready -> watch(check_or_give_up(State, IsPatient), NextMs);
+            _ -> watch(resume_all(State#{lost := []}), 1000)
+        end
+    end.
+
+%% Pauses the replicas that have no majority without the lost members.
+pause(#{lost := Lost, paused := Paused} = State) ->
+    Pausing = [{RaName, Pid} || {_, Pid, _, RaName, _} <- ets:tab2list(ra_directory), is_pid(Pid),
+        Pid =:= whereis(RaName), Group <- [group(RaName)], Group =/= [], 2 * length(Group -- Lost) =< length(Group)],
+    [tell(Pid, suspend) || {_, Pid} <- Pausing],
+    State#{paused := maps:merge(Paused, maps:from_list(Pausing))}.
+
+%% Tells whether the lost members are a majority of the cluster.
+is_cut_off(#{members := Members, lost := Lost}) -> 2 * length(Members -- Lost) < length(Members).
+
+%% Runs a check. If that keeps failing, the replicas go on without it.
+check_or_give_up(State, IsPatient) ->
+    case attempt(fun() -> check(without_exited(State), IsPatient) end, failed) of
+        failed when IsPatient -> State;
+        failed -> resume_all(State);
+        Checked -> Checked
+    end.
+
+%% Lets all replicas go on if too many of the lost members have exited for the rest to delete a queue.
+without_exited(#{paused := Paused} = State) when map_size(Paused) =:= 0 -> State;
+without_exited(#{lost := Lost} = State) ->
+    Exited = [Node || linked(Lost) =:= [], Node <- Lost, has_exited(Node)],
+    Later = State#{lost := Lost -- Exited},
+    case Exited =:= [] orelse is_cut_off(Later) of true -> Later; false -> resume_all(Later) end.
+
+%% Tells whether the member's host answers, and runs no such broker.
+has_exited(Node) ->
+    [Name, Host] = string:split(atom_to_list(Node), "@"),
+    Probe = fun() ->
+        Port = list_to_integer(os:getenv("ERL_EPMD_PORT", "4369")),
+        exit(case gen_tcp:connect(Host, Port, []) of
+            {ok, _} -> case net_adm:names(Host) of {ok, Names} -> not lists:keymember(Name, 1, Names); _ -> false end;
+            {error, Reason} -> Reason =:= econnrefused
+        end)
+    end,
+    {Pid, Monitor} = spawn_monitor(Probe),
+    receive {'DOWN', Monitor, _, _, Answer} -> Answer =:= true after epmd_answer_ms() -> exit(Pid, kill), false end.
+
+%% Compares the replicas with those of the linked members, acts on what it finds, and returns the new state.
+check(#{members := Known, lost := Lost, paused := Paused} = State, IsPatient) ->
+    %% The list is empty if it cannot be read.
+    Members = case map_size(Paused) =:= 0 andalso rabbit_nodes:list_members() of [_ | _] = Read -> Read; _ -> Known end,
+    Linked = linked(Members),
+    {Findings, Answering} = rmqcluster_stale_evidence:survey(Linked, answer_ms()),
+    Heard = case IsPatient of true -> Answering; false -> Linked end,
+    Decided = [{decide(Finding, State, Heard), RaName, UId} || {RaName, UId, _} = Finding <- Findings],
+    Chosen = fun(Decision) -> [{RaName, UId} || {Made, RaName, UId} <- Decided, Made =:= Decision] end,
+    resume(maps:without([RaName || {Decision, RaName, _} <- Decided, Decision =/= run], Paused)),
+    Diverged = Chosen(stop) ++ Chosen(report) ++ still_diverged(Findings),
+    application:set_env(rmqcluster, diverged, maps:from_list(Diverged)),
+    [stop_diverged(RaName, UId) || {RaName, UId} <- Chosen(stop)],
+    replace(Chosen(replace)),
+    archive(of_deleted_queues(Chosen(look_up))),
+    %% A queue that has a record but no other replica may have been declared again just now. The next check will tell.
+    Waiting = proplists:get_keys(Chosen(wait) ++ [Replica || IsPatient, Replica <- Chosen(look_up)]),
+    resume(maps:without(Waiting, maps:with(proplists:get_keys(Chosen(look_up)), Paused))),
+    State#{members := Members, lost := [Node || Node <- Lost -- Heard, lists:member(Node, Members)],
+        paused := maps:with(Waiting, Paused)}.
+
+%% Returns what to do with a replica. Heard has the members whose answer is in, or no longer waited for.
+decide({RaName, UId, Verdict}, #{lost := Lost, paused := Paused}, Heard) ->
+    Pid = whereis(RaName),
+    IsPaused = is_pid(Pid) andalso maps:get(RaName, Paused, none) =:= Pid,
+    IsSilent = (IsPaused orelse Pid =:= undefined) andalso not is_diverged(RaName, UId),
+    case Verdict of
+        {stale, _, _} when IsSilent -> replace;
+        %% Only a log that is certainly another is worth the queue's majority.
+        {stale, Evidence, HasMajority} when HasMajority; Evidence =:= other_log -> stop;
+        {stale, _, _} -> report;
+        _ when not IsPaused -> run;
+        _ ->
+            %% A member that was cut off together with this one knows no more than it.
+            Witnesses = [Node || Node <- group(RaName), lists:member(Node, Lost)],
+            case Witnesses =/= [] andalso Witnesses -- Heard =:= Witnesses of
+                true -> wait;
+                false when Verdict =:= alone -> look_up;
+                false -> run
+            end
+    end.
+
+%% A replica counts as diverged for as long as it exists, also while the members with the evidence are away.
+still_diverged(Findings) -> [{RaName, UId} || {RaName, UId, _} <- Findings, is_diverged(RaName, UId)].
+
+is_diverged(RaName, UId) -> maps:get(RaName, application:get_env(rmqcluster, diverged, #{}), none) =:= UId.
+
+stop_diverged(RaName, UId) ->
+    is_pid(whereis(RaName)) andalso is_registered(RaName, UId) andalso begin
+        ok = ra:stop_server(quorum_queues, {RaName, node()}),
+        note(trouble, "stopped the replica of the ~ts, which has the log of a deleted queue of that name",
+            [rabbit_misc:rs(rmqcluster_stale_evidence:resource(UId))])
+    end.
+
+%% Returns those of the replicas whose queue the metadata store no longer has. Left running, they would take over the
+%% next queue of their name.
+of_deleted_queues(Replicas) ->
+    [Replica || Replicas =/= [], has_current_metadata(), {_, UId} = Replica <- Replicas,
+        quorum_queue(rmqcluster_stale_evidence:resource(UId)) =:= []].
+
+%% Waits until Khepri has caught up, and fails if it does not. Returns false on Mnesia, which cannot tell.
+has_current_metadata() ->
+    rabbit_khepri:is_enabled() andalso begin ok = khepri:fence(rabbit_khepri:get_store_id(), answer_ms()), true end.
+
+%% Archives these replicas of a running broker, and starts an empty one for each queue that expects one here. If that
+%% start fails, the lease holder finds the replica stopped, and rebuilds it.
+replace([]) -> ok;
+replace(Replicas) ->
+    Resources = archive(Replicas),
+    attempt(fun() ->
+        [rabbit_quorum_queue:recover(amqqueue:get_vhost(Queue), [Queue]) || has_current_metadata(),
+            Resource <- Resources, Queue <- quorum_queue(Resource), rabbit_quorum_queue:is_recoverable(Queue)]
+    end, ok).
+
+%% Returns a list with the record of this quorum queue, or []. It asks the store itself, because RabbitMQ's cache reads
+%% as empty while it is being rebuilt.
+quorum_queue(Resource) ->
+    case rabbit_khepri:get(rabbit_db_queue:khepri_queue_path(Resource)) of
+        {ok, Queue} -> [Queue || Queue =/= undefined, amqqueue:get_type(Queue) =:= rabbit_quorum_queue];
+        {error, {khepri, node_not_found, _}} -> []
+    end.
+
+%% Moves the files of these replicas aside, and makes Ra forget them. Returns the names of their queues.
+archive([]) -> [];
+archive(Replicas) ->
+    Kept = filename:join(rabbit:data_dir(), "kept-replicas"),
+    Archive = fun(RaName, UId) ->
+        Resource = rmqcluster_stale_evidence:resource(UId),
+        ok = ra:stop_server(quorum_queues, {RaName, node()}),
+        ok = filelib:ensure_path(Kept),
+        ok = file:rename(ra_env:server_data_dir(quorum_queues, UId), filename:join(Kept, UId)),
+        ok = ra:force_delete_server(quorum_queues, {RaName, node()}),
+        [Resource]
+    end,
+    Resources = [Resource || {RaName, UId} <- Replicas, is_registered(RaName, UId),
+        Resource <- attempt(fun() -> Archive(RaName, UId) end, [])],
+    Resources =/= [] andalso note(cleanup,
+        "archived ~b of its replicas, whose queues were deleted in its absence, such as the ~ts, in ~ts",
+        [length(Resources), rabbit_misc:rs(hd(Resources)), Kept]),
+    Resources.
+
+%% Tells whether the name still belongs to this replica: a client may have declared it again since the survey.
+is_registered(RaName, UId) -> ra_directory:uid_of(quorum_queues, RaName) =:= UId.
+
+%% Returns the nodes of the replica's group, or [] if it has not learnt them yet.
+group(RaName) -> [Node || [_ | _] = Servers <- [ra_leaderboard:lookup_members(RaName)], {_, Node} <- Servers].
+
+linked(Nodes) -> [Node || Node <- Nodes, lists:member(Node, nodes())].
+
+resume_all(#{paused := Paused} = State) -> resume(Paused), State#{paused := #{}}.
+resume(Paused) -> [tell(Pid, resume) || Pid <- maps:values(Paused)].
+
+%% Does what `sys:suspend` or `sys:resume` does, without waiting for a replica that is busy.
+tell(Pid, Request) -> Pid ! {system, {self(), paused}, Request}.
+
+%% Returns the result of Function, or Otherwise if it fails. No failure here may end a boot.
+attempt(Function, Otherwise) ->
+    try Function() catch _:Reason:Stack ->
+        logger:warning("rmqcluster could not check for replicas of deleted queues: ~0tP", [{Reason, Stack}, 14]),
+        Otherwise
+    end.
+
+%% Logs a line, and keeps it for the janitor, which passes it on to the history.
+note(Kind, Format, Arguments) ->
+    Text = unicode:characters_to_binary(io_lib:format(Format, Arguments)),
+    logger:warning("rmqcluster ~ts", [Text]),
+    Notes = [{erlang:unique_integer([positive, monotonic]), Kind, Text} | application:get_env(rmqcluster, notes, [])],
+    application:set_env(rmqcluster, notes, lists:sublist(Notes, notes_max())).

@@ -1,0 +1,32 @@
+"""Adds a step to RabbitMQ's boot that keeps the replicas of deleted queues from starting.
+
+`erlang/stale/rmqcluster_stale.erl` has the step. It cannot be a check of the files before the boot, because it needs
+the other members' answers, nor part of the janitor, which is loaded only after the replicas have started.
+"""
+
+from pathlib import Path
+
+from rmqcluster.base.atomic import write_file
+from rmqcluster.broker.erlang import COMPILE, called, function, modules_in, quoted
+from rmqcluster.cluster.core.records import Boot
+from rmqcluster.cluster.core.versions import NEWEST, series
+
+OLDEST_RABBITMQ = (3, 13)
+# Only what is in ERL_AFLAGS runs before RabbitMQ does. The broker's helper nodes inherit that variable, so the script
+# is named on the command line, which they do not get.
+_RUN_SCRIPT = "[file:script(Script)||{ok,[[Script]]}<-[init:get_argument(rmqcluster_boot_step)]]"
+FLAGS = f"-eval {_RUN_SCRIPT}"
+_SCRIPT = called(function("stale/install"), COMPILE, f"[{', '.join(map(quoted, modules_in('stale')))}]")
+
+
+def write(directory: Path, boot: Boot, version: str | None) -> list[str]:
+    """Write the step's script into `directory`, and return the arguments with which a broker that has FLAGS runs it.
+
+    There are none for an old or unknown version, or during an adoption, which changes no data. Raises OSError.
+    """
+    own_series = series(version)
+    if own_series is None or not OLDEST_RABBITMQ <= own_series <= NEWEST or boot.adopting:
+        return []
+    script = directory / "boot_step.script"
+    write_file(script, f"{_SCRIPT}.\n".encode())
+    return ["-rmqcluster_boot_step", str(script)]

@@ -1,0 +1,249 @@
+"""Three real brokers: the first is away while its queues are deleted and declared again."""
+
+import threading
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from rmqcluster.broker.erlang import as_json, json_answer
+from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.core.queues import part_faults
+from rmqcluster.cluster.core.records import Boot
+from tests.broker.replicas.upkeep_rig import USER, channel
+from tests.support.broker_rig import rigs
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.redeclared import NEW, OLD, SYNC_NAMES, assert_holds, declare, fill, publish, redeclare
+
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("stale"), pytest.mark.timeout(900)]
+
+RESTART = Boot(Purpose.DATA, "c1")
+
+
+@contextmanager
+def output_read(brokers):
+    """A broker whose output nobody reads would stand still while the test waits for a client."""
+    lock = threading.Lock()
+    done = threading.Event()
+
+    def locked(listen):
+        with lock:
+            listen()
+
+    def read():
+        while not done.wait(0.1):
+            for rig in brokers:
+                locked(rig.process.on_readable)
+
+    for rig in brokers:
+        rig.listen = partial(locked, rig.listen)
+    reader = threading.Thread(target=read)
+    reader.start()
+    try:
+        yield
+    finally:
+        done.set()
+        reader.join()
+
+
+@pytest.fixture(scope="module")
+def brokers():
+    with rigs(3) as [first, *others], output_read([first, *others]):
+        for rig in (first, *others):
+            (rig.base / "enabled_plugins").write_text("[].\n")
+        first.start()
+        for joiner in others:
+            joiner.start(Boot(Purpose.JOIN, "c1", target=first.settings.node))
+        for rig in (first, *others):
+            rig.until(BrokerPhase.READY)
+        evaluate(first, USER.rstrip("."))
+        yield [first, *others]
+
+
+@pytest.fixture(autouse=True)
+def _no_queues_left(brokers):
+    yield
+    with channel(brokers[1]) as on:
+        for queue in brokers[1].ctl.replicas.queues().queues:
+            on.queue_delete(queue.name)
+
+
+def evaluate(rig, code):
+    expression = json_answer(f'iolist_to_binary(io_lib:format("~0p", [begin {code} end]))')
+    return rig.ctl.read_json(expression, deadline_seconds=PATIENCE_SECONDS)
+
+
+def await_true(rig, code):
+    wait_until(lambda: evaluate(rig, code) == "true", PATIENCE_SECONDS, code)
+
+
+def ra_name(rig, queue):
+    record = f'element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"/fog">>, queue, <<"{queue}">>)))'
+    return evaluate(rig, f"element(1, amqqueue:get_pid({record}))")
+
+
+def directory(rig, queue):
+    uid = evaluate(rig, f"ra_directory:uid_of(quorum_queues, {ra_name(rig, queue)})").strip('<">')
+    return rig.volume.data_dir / "quorum" / rig.settings.node / uid
+
+
+def archived(rig):
+    return {kept.name for kept in rig.volume.data_dir.glob("kept-replicas/*") if (kept / "config").exists()}
+
+
+def kill(rig):
+    evaluate(rig, SYNC_NAMES)
+    rig.process.kill()
+    rig.until(BrokerPhase.DOWN)
+
+
+def take_snapshots(on, queue, holders):
+    """Empty the queue until these replicas have dropped the beginning of their logs."""
+    directories = [directory(rig, queue) for rig in holders]
+
+    def has_snapshots():
+        publish(on, queue, NEW[:2])
+        for rig in holders:  # Ra takes a snapshot as soon as that frees a segment
+            evaluate(rig, "ra_log_wal:force_roll_over(ra_log_wal)")
+        on.queue_purge(queue)
+        return all(any(replica.glob("snapshots/*/snapshot.dat")) for replica in directories)
+
+    wait_until(has_snapshots, PATIENCE_SECONDS, f"{queue} has snapshots")
+
+
+def await_caught_up(rig, count):
+    def is_whole():
+        return all(len(queue.caught_up) == count for queue in rig.ctl.replicas.queues().queues)
+
+    wait_until(is_whole, PATIENCE_SECONDS, f"each queue has {count} replicas")
+
+
+def assert_all_deliver(readers, queue, bodies, kind="quorum"):
+    for rig in readers:
+        with channel(rig) as on:
+            assert_holds(on, queue, bodies, kind)
+
+
+@contextmanager
+def cut_off(rig, others):
+    """The broker runs on, but no link to it can be made."""
+    peers = f"Peer <- lists:map(fun erlang:binary_to_atom/1, {as_json([other.settings.node for other in others])})"
+    evaluate(rig, f"[{{erlang:set_cookie(Peer, wrong), disconnect_node(Peer)}} || {peers}]")
+    try:
+        yield
+    finally:
+        evaluate(rig, f"[{{erlang:set_cookie(Peer, erlang:get_cookie()), net_adm:ping(Peer)}} || {peers}]")
+    await_true(rig, "rabbit_boot_state:get() =:= ready andalso length(rabbit_nodes:list_running()) =:= 3")
+
+
+@pytest.mark.proves("S8")
+def test_a_member_that_was_cut_off_replaces_them_before_they_speak(brokers):
+    away, *others = brokers
+    with channel(away) as on:
+        for queue in ("cut", "later", "untouched"):
+            fill(on, queue, OLD)
+    stale = archived(away) | {directory(away, "cut").name}
+    orphan = ra_name(away, "later")
+    with cut_off(away, others), channel(others[0]) as on:
+        redeclare(on, "cut")
+        on.queue_delete("later")
+    await_true(away, f"whereis({orphan}) =:= undefined")
+    with channel(others[0]) as on:
+        fill(on, "later", NEW)
+
+    await_caught_up(away, 3)
+    assert archived(away) >= stale
+    assert directory(away, "untouched").name not in archived(away)
+    for queue, bodies in (("cut", NEW), ("later", NEW), ("untouched", OLD)):
+        assert_all_deliver(brokers, queue, bodies)
+
+
+@pytest.mark.proves("S8")
+def test_a_member_that_was_dead_starts_only_the_replicas_of_living_queues(brokers):
+    away, *others = brokers
+    with channel(away) as on:
+        for queue in ("short", "long", "both", "behind"):
+            declare(on, queue)
+            if queue != "short":
+                take_snapshots(on, queue, [away])
+            publish(on, queue, OLD)
+        fill(on, "stream", OLD, "stream")
+    stale = archived(away) | {directory(away, queue).name for queue in ("short", "long", "both")}
+    kill(away)
+    with channel(others[0]) as on:
+        for queue in ("short", "long", "both"):
+            redeclare(on, queue)
+        take_snapshots(on, "both", others)
+        publish(on, "both", NEW)
+        redeclare(on, "stream", "stream")
+        publish(on, "behind", NEW)
+        fill(on, "missed", NEW)
+
+    away.start_ready(RESTART)
+
+    assert archived(away) == stale
+    await_caught_up(away, 3)
+    for queue in ("short", "long", "both", "missed"):
+        assert_all_deliver(brokers, queue, NEW)
+    assert_all_deliver(brokers, "stream", NEW, "stream")
+    assert_all_deliver(brokers, "behind", OLD + NEW)
+
+
+def test_a_replica_that_has_diverged_is_named_and_rebuilt(brokers):
+    away, *others = brokers
+    with channel(away) as on:
+        fill(on, "diverged", OLD)
+    old = directory(away, "diverged")
+    server = ra_name(away, "diverged")
+    for rig in others:  # they now cannot tell what replicas they have
+        evaluate(rig, "ets:rename(rmqcluster_births, hidden)")
+    with cut_off(away, others), channel(others[0]) as on:
+        redeclare(on, "diverged")
+    await_true(away, f"element(1, ra:members({{local, {{{server}, node()}}}}, 500)) =:= ok")
+    assert directory(away, "diverged") == old
+    for rig in others:
+        evaluate(rig, "ets:rename(hidden, rmqcluster_births)")
+    evaluate(away, "rmqcluster_stale ! {nodeup, node()}")
+
+    def to_rebuild():
+        report = others[0].ctl.replicas.queues()
+        parts = tuple(replace(part, lasting=True) for part in report.down_parts)
+        return parts if part_faults.diverged_to_rebuild(replace(report, down_parts=parts)) else None
+
+    [part] = wait_until(to_rebuild, PATIENCE_SECONDS, "the replica may be rebuilt")
+    assert (part.node, part.name, part.has_diverged) == (away.settings.node, "diverged", True)
+    others[0].ctl.repairs.rebuild_replica(part)
+
+    await_caught_up(away, 3)
+    assert old.name in archived(away)
+    assert_all_deliver(brokers, "diverged", NEW)
+
+
+@pytest.mark.proves("S8", "R6")
+def test_after_a_power_cut_one_other_member_is_evidence_enough(brokers):
+    """The virtual host is deleted and added again."""
+    away, witness, last = brokers
+    with channel(away) as on:
+        fill(on, "vhost", OLD)
+    old = directory(away, "vhost")
+    kill(away)
+    evaluate(witness, 'ok = rabbit_vhost:delete(<<"/fog">>, <<"t">>)')
+    evaluate(witness, 'rabbit_auth_backend_internal:delete_user(<<"tester">>, <<"t">>), ' + USER.rstrip("."))
+    with channel(witness) as on:
+        fill(on, "vhost", NEW)
+    kill(last)
+    kill(witness)
+
+    for rig in (away, witness):
+        rig.start(RESTART)
+    for rig in (away, witness):
+        rig.until(BrokerPhase.READY)
+
+    assert old.name in archived(away)
+    await_caught_up(away, 2)
+    assert_all_deliver([away, witness], "vhost", NEW)
+    last.start_ready(RESTART)
+    await_caught_up(away, 3)
+    assert_all_deliver(brokers, "vhost", NEW)
+    assert not archived(witness) | archived(last)
