@@ -3,7 +3,18 @@
 Each is a function that causes it and asserts what is particular to it. The validator asserts what holds for all.
 """
 
-from tests.robustness.faults import coordinator, damage, disks, members, monitor, network, streams, stuck, swarm
+from tests.robustness.faults import (
+    coordinator,
+    damage,
+    disks,
+    members,
+    monitor,
+    network,
+    redeclared,
+    streams,
+    stuck,
+    swarm,
+)
 from tests.robustness.scene import Fault
 from tests.support.drivers.driver import Hosts, Links, Processes, SwarmHosts
 
@@ -69,6 +80,8 @@ FAULTS = (
     Fault(stuck.b33_a_listener_dies, (Processes,)),
     Fault(stuck.b33_the_shovels_stop_on_every_member, (Processes,)),
     Fault(stuck.b33_parts_are_stopped_on_purpose, (Processes,)),
+    Fault(redeclared.b34_queues_are_declared_again_while_a_member_is_dead, (Processes,), proves=("S8",)),
+    Fault(redeclared.b34_queues_are_declared_again_while_a_member_is_cut_off, (Processes, Links), proves=("S8",)),
     Fault(monitor.h6_the_operator_moves_the_leaders),
     Fault(swarm.x3_an_update_that_fails_is_rolled_back, (SwarmHosts,)),
     Fault(swarm.c3_the_host_of_redis_loses_its_power, (SwarmHosts,), proves=("S3",)),
