@@ -18,6 +18,7 @@ FLOODS = {
     "messages of 100 bytes, with consumers": Flood(),
     "messages of 64 KiB, with consumers": Flood(65_536, turns=10, turn_seconds=2.0),
     "messages of 64 KiB, into a growing backlog": Flood(65_536, is_consumed=False, turns=3, turn_seconds=8.0),
+    "messages of 64 KiB, in bursts into a growing backlog": Flood(65_536, is_consumed=False, turns=14),
 }
 
 

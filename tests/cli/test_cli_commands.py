@@ -176,7 +176,9 @@ def test_wait_for_the_whole_cluster_wants_the_monitors_word(bench: Bench, run: R
         assert "waiting for full replication: the monitor has not yet seen all replicas caught up" in said
     bench.write_heartbeat(NODES[0], whole=runs)
 
-    assert run("wait", "--whole", "--timeout", "0")[:2] == (0, "3 members: rabbit@a rabbit@b rabbit@c\n")
+    code, out, said = run("wait", "--whole", "--timeout", "0")
+    assert (code, out) == (0, "3 members: rabbit@a rabbit@b rabbit@c\n")
+    assert "all replicas have caught up" in said
 
 
 def test_wait_for_the_whole_cluster_wants_it_healthy(bench: Bench, run: Run) -> None:

@@ -21,6 +21,7 @@ REMINDED_SECONDS = 60
 STUCK_SECONDS = 8
 LATE_REPLY_ATTEMPTS = 15  # not every late reply leaves a client stuck
 UNTOUCHED_SECONDS = 20.0  # longer than a named fault has to last
+SETTLED_SECONDS = 45.0  # longer than it takes to name a fault and act on it
 
 
 @pytest.fixture(scope="module")
@@ -61,6 +62,10 @@ def named_faults(cluster):
 
 def both_links_of_3(cluster):
     return [([cluster.name(number), cluster.name(3)], "large_packets_lost") for number in (1, 2)]
+
+
+def runs_replica(cluster, number, name):
+    return evaluate(cluster, number, f"is_pid(whereis({name})).").strip() == "true"
 
 
 def close_broken(connection):
@@ -216,7 +221,7 @@ def test_if_no_member_hears_another_the_proxy_keeps_and_admits_clients(side) -> 
 @pytest.mark.timeout(600)
 @pytest.mark.proves("J3")
 def test_the_only_copy_of_a_used_queue_leaves_it_to_the_operator(side) -> None:
-    """In this fault the member does not reach Redis, where the drain is requested."""
+    """In this fault the member does not reach Redis, where the drain is requested. Repairs go on meanwhile."""
     cluster = side.cluster
     here = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
     with ExitStack() as stack:
@@ -226,9 +231,13 @@ def test_the_only_copy_of_a_used_queue_leaves_it_to_the_operator(side) -> None:
         channel.queue_declare("mail", durable=True, arguments=here)
         channel.basic_publish("", "mail", b"kept", pika.BasicProperties(delivery_mode=2))
         broker = cluster.broker_pid(3)
+        with side.connect(1) as connection:
+            connection.channel().queue_declare("orders", durable=True, arguments={"x-queue-type": "quorum"})
         with faults.drop_large_packets(cluster, Roles(3, 1, 2)):
             await_reason(cluster, 1, "only copy of the queue app1 mail")
             never(lambda: field(cluster, 1, "set_aside"), UNTOUCHED_SECONDS, "it was set aside")
+            evaluate(cluster, 2, "ok = ra:stop_server(quorum_queues, {app1_orders, node()}).")
+            wait_until(lambda: runs_replica(cluster, 2, "app1_orders"), ASIDE_SECONDS, "the replica runs again")
             assert cluster.broker_pid(3) == broker
             drained = cluster.cli(1, "drain", cluster.name(3), "--yes")
             assert drained.returncode == 0, drained.stderr
@@ -275,3 +284,21 @@ def test_during_a_pause_drain_and_revive_do_it_by_hand(side) -> None:
     await_healthy(cluster)
 
     assert any("the operator revives it" in text for text in cluster.history("return"))
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_the_loss_on_accepted_links_is_no_fault(side) -> None:
+    """One member's setting is enough. It stays in force, so this test is the last."""
+    cluster = side.cluster
+    links = ",".join(f"{cluster.name(number)}/{cluster.name(3)}" for number in (1, 2))
+    cluster.kill(2)
+    cluster.start(2, extra={"RMQCLUSTER_ACCEPTED_LINKS": links})
+    cluster.await_members()
+    await_healthy(cluster)
+    brokers = cluster.broker_pids()
+
+    with faults.lose_packets(cluster, Roles(3, 1, 2)):
+        never(lambda: named_faults(cluster), SETTLED_SECONDS, "an accepted link was named")
+
+    assert cluster.broker_pids() == brokers

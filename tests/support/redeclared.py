@@ -6,7 +6,8 @@ from tests.support.common import PATIENCE_SECONDS
 
 OLD = [b"deleted %03d" % number for number in range(200)]
 NEW = [b"new %03d" % number for number in range(20)]
-SYNC_NAMES = "ok = dets:sync(ra_directory_reverse)"  # Ra writes the name of a new replica to the disk late
+# Ra writes the name of a new replica to the disk late, and that of a new stream coordinator too.
+SYNC_NAMES = "lists:foreach(fun dets:sync/1, dets:all())"
 
 
 def declare(channel, queue, kind="quorum"):

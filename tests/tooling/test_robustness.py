@@ -6,7 +6,19 @@ from itertools import count
 
 import pytest
 
-from tests.robustness.faults import FAULTS, coordinator, damage, disks, members, monitor, network, streams, stuck, swarm
+from tests.robustness.faults import (
+    FAULTS,
+    coordinator,
+    damage,
+    disks,
+    members,
+    monitor,
+    network,
+    redeclared,
+    streams,
+    stuck,
+    swarm,
+)
 from tests.robustness.sites import LongLived
 
 
@@ -56,7 +68,7 @@ def test_a_failed_scenario_ends_its_cluster_and_the_next_gets_a_new_one(start, l
 def test_every_fault_is_listed_once():
     written = [
         name
-        for module in (coordinator, damage, disks, members, monitor, network, streams, stuck, swarm)
+        for module in (coordinator, damage, disks, members, monitor, network, redeclared, streams, stuck, swarm)
         for name, function in inspect.getmembers(module, inspect.isfunction)
         if function.__module__ == module.__name__ and not name.startswith("_")
     ]

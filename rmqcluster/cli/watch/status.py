@@ -203,4 +203,6 @@ def wait(session: Session, nodes: int | None, whole: bool, timeout_seconds: floa
     if result is None:
         say(f"not {limit_in_words(timeout_seconds, MEMBERS_SECONDS)}. See: {STATUS}", err=True)
         return int(ExitCode.UNREACHABLE)
+    if whole and not as_json:
+        say("all replicas have caught up", err=True)
     return echo_result(as_json, result.as_json(), f"{len(result.proven)} members: {' '.join(result.proven)}")

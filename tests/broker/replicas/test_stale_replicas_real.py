@@ -1,6 +1,9 @@
 """Three real brokers: the first is away while its queues are deleted and declared again."""
 
+import os
+import signal
 import threading
+import time
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -8,7 +11,7 @@ from functools import partial
 import pytest
 
 from rmqcluster.broker.erlang import as_json, json_answer
-from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.core.model import BrokerPhase, Policy, Purpose
 from rmqcluster.cluster.core.queues import part_faults
 from rmqcluster.cluster.core.records import Boot
 from tests.broker.replicas.upkeep_rig import USER, channel
@@ -19,6 +22,8 @@ from tests.support.redeclared import NEW, OLD, SYNC_NAMES, assert_holds, declare
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("stale"), pytest.mark.timeout(900)]
 
 RESTART = Boot(Purpose.DATA, "c1")
+GRACE_SECONDS = Policy().grace_seconds
+IS_BACK = "rabbit_boot_state:get() =:= ready andalso length(rabbit_nodes:list_running()) =:= 3"
 
 
 @contextmanager
@@ -52,11 +57,10 @@ def brokers():
     with rigs(3) as [first, *others], output_read([first, *others]):
         for rig in (first, *others):
             (rig.base / "enabled_plugins").write_text("[].\n")
-        first.start()
+        first.start_ready()  # a joiner that is older than a lone founder would boot alone
         for joiner in others:
-            joiner.start(Boot(Purpose.JOIN, "c1", target=first.settings.node))
-        for rig in (first, *others):
-            rig.until(BrokerPhase.READY)
+            joiner.start_ready(Boot(Purpose.JOIN, "c1", target=first.settings.node))
+        await_true(first, IS_BACK)
         evaluate(first, USER.rstrip("."))
         yield [first, *others]
 
@@ -134,18 +138,34 @@ def cut_off(rig, others):
         yield
     finally:
         evaluate(rig, f"[{{erlang:set_cookie(Peer, erlang:get_cookie()), net_adm:ping(Peer)}} || {peers}]")
-    await_true(rig, "rabbit_boot_state:get() =:= ready andalso length(rabbit_nodes:list_running()) =:= 3")
+    await_true(rig, IS_BACK)
+
+
+@contextmanager
+def frozen(rig, others):
+    """The broker stands still, and the others give it up."""
+    pid = int(evaluate(rig, "list_to_integer(os:getpid())"))
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        time.sleep(GRACE_SECONDS)
+        for other in others:
+            evaluate(other, f"disconnect_node('{rig.settings.node}')")
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    await_true(rig, IS_BACK)
 
 
 @pytest.mark.proves("S8")
-def test_a_member_that_was_cut_off_replaces_them_before_they_speak(brokers):
+@pytest.mark.parametrize("absence", [cut_off, frozen])
+def test_a_member_that_ran_on_replaces_them_before_they_speak(brokers, absence):
     away, *others = brokers
     with channel(away) as on:
         for queue in ("cut", "later", "untouched"):
             fill(on, queue, OLD)
     stale = archived(away) | {directory(away, "cut").name}
     orphan = ra_name(away, "later")
-    with cut_off(away, others), channel(others[0]) as on:
+    with absence(away, others), channel(others[0]) as on:
         redeclare(on, "cut")
         on.queue_delete("later")
     await_true(away, f"whereis({orphan}) =:= undefined")
@@ -182,12 +202,12 @@ def test_a_member_that_was_dead_starts_only_the_replicas_of_living_queues(broker
 
     away.start_ready(RESTART)
 
-    assert archived(away) == stale
     await_caught_up(away, 3)
     for queue in ("short", "long", "both", "missed"):
         assert_all_deliver(brokers, queue, NEW)
     assert_all_deliver(brokers, "stream", NEW, "stream")
     assert_all_deliver(brokers, "behind", OLD + NEW)
+    assert archived(away) == stale
 
 
 def test_a_replica_that_has_diverged_is_named_and_rebuilt(brokers):

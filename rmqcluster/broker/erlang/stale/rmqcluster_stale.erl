@@ -4,7 +4,8 @@
 %% - At a boot, it is archived before RabbitMQ starts the queues. RabbitMQ then makes an empty one, as for any queue
 %%   that was declared in this broker's absence.
 %% - While this broker is cut off from a majority, which could delete queues, its replicas are *paused*. They could
-%%   commit nothing anyway. Each goes on as soon as another member vouches for it, and a stale one is replaced.
+%%   commit nothing anyway. Each goes on as soon as another member vouches for it, and a stale one is replaced. The same
+%%   happens when the broker wakes from a long freeze.
 %% - One that has run beside the new queue has *diverged*. It may have voted, so it is only stopped, and
 %%   parts/down_parts.erl reports it. The lease holder removes it from the queue before it makes a new one.
 %%
@@ -21,6 +22,7 @@ epmd_answer_ms() -> 500.
 first_interval_ms() -> 250.  % between two checks; it doubles, and begins again when a member returns
 patient_interval_ms() -> 8000.  % from here on, no replica waits for a linked member that does not answer
 longest_interval_ms() -> 3600000.
+frozen_ms() -> 10000.  % longer than a stall that costs only the wait, and shorter than the grace period
 notes_max() -> 20.
 
 %% The boot step. It runs again whenever the application `rabbit` is started, as after a pause in a minority on Mnesia.
@@ -39,33 +41,44 @@ start() ->
     register(rmqcluster_stale, self()),
     group_leader(whereis(init), self()),  % or it would end with the application
     ok = net_kernel:monitor_nodes(true),
+    process_flag(priority, high),  % a broker that was frozen has only until its links are made again
+    spawn_opt(fun report_freezes/0, [link, {priority, high}]),
     proc_lib:init_ack(ok),
     watch(#{members => [], lost => [], paused => #{}}, first_interval_ms()).
 
+%% Tells the watcher when the broker has stood still. Its links would show that too late: they break one by one, and the
+%% first may be back before the last has gone.
+report_freezes() ->
+    Before = erlang:monotonic_time(millisecond),
+    timer:sleep(1000),
+    erlang:monotonic_time(millisecond) - Before > frozen_ms() andalso (rmqcluster_stale ! woken),
+    report_freezes().
+
 %% Follows the links to other members, and checks the replicas after each return. The state has the cluster's `members`,
 %% those whose link was `lost` and that have not answered since, and the process of each `paused` replica by its name.
-watch(#{lost := Lost} = State, IntervalMs) ->
-    %% A broker that was frozen has only until its links are made again.
-    process_flag(priority, high),
+watch(#{members := Members} = State, IntervalMs) ->
     receive
-        {nodedown, Node} ->
-            Later = State#{lost := lists:usort([Node | Lost])},
-            %% A check now would wait for the link that breaks next, and so delay the pause.
-            case is_cut_off(Later) andalso rabbit_boot_state:get() =:= ready of
-                true -> watch(attempt(fun() -> pause(Later) end, Later), 0);
-                false -> watch(Later, max(IntervalMs, answer_ms()))
-            end;
+        {nodedown, Node} -> miss([Node], State, IntervalMs);
+        woken -> miss(Members -- [node()], State, IntervalMs);
         {nodeup, _} -> watch(State, 0);
         booting -> watch(State, 0);
         _LateReply -> watch(State, IntervalMs)
     after IntervalMs ->
-        process_flag(priority, normal),
         IsPatient = IntervalMs < patient_interval_ms(),
         NextMs = min(max(2 * IntervalMs, first_interval_ms()), longest_interval_ms()),
         case rabbit_boot_state:get() of
             ready -> watch(check_or_give_up(State, IsPatient), NextMs);
             _ -> watch(resume_all(State#{lost := []}), 1000)
         end
+    end.
+
+%% Counts these members as lost, and goes on watching.
+miss(Nodes, #{lost := Lost} = State, IntervalMs) ->
+    Later = State#{lost := lists:usort(Nodes ++ Lost)},
+    %% A check now would wait for the link that breaks next, and so delay the pause.
+    case is_cut_off(Later) andalso rabbit_boot_state:get() =:= ready of
+        true -> watch(attempt(fun() -> pause(Later) end, Later), 0);
+        false -> watch(Later, max(IntervalMs, answer_ms()))
     end.
 
 %% Pauses the replicas that have no majority without the lost members.
@@ -107,12 +120,26 @@ has_exited(Node) ->
     receive {'DOWN', Monitor, _, _, Answer} -> Answer =:= true after epmd_answer_ms() -> exit(Pid, kill), false end.
 
 %% Compares the replicas with those of the linked members, acts on what it finds, and returns the new state.
-check(#{members := Known, lost := Lost, paused := Paused} = State, IsPatient) ->
+check(#{members := Known, paused := Paused} = State, IsPatient) ->
     %% The list is empty if it cannot be read.
     Members = case map_size(Paused) =:= 0 andalso rabbit_nodes:list_members() of [_ | _] = Read -> Read; _ -> Known end,
     Linked = linked(Members),
-    {Findings, Answering} = rmqcluster_stale_evidence:survey(Linked, answer_ms()),
-    Heard = case IsPatient of true -> Answering; false -> Linked end,
+    case survey(Linked) of
+        interrupted -> State#{members := Members};
+        {Findings, Answering} when IsPatient -> act(Findings, Answering, State#{members := Members}, IsPatient);
+        {Findings, _} -> act(Findings, Linked, State#{members := Members}, IsPatient)
+    end.
+
+%% Asks these members in a process of its own, and gives way to any sign of a cut: a pause must not wait for answers.
+survey(Peers) ->
+    {Pid, Monitor} = spawn_monitor(fun() -> exit({surveyed, rmqcluster_stale_evidence:survey(Peers, answer_ms())}) end),
+    receive
+        {'DOWN', Monitor, _, _, Reason} -> {surveyed, Result} = Reason, Result;
+        Sign when Sign =:= woken; element(1, Sign) =:= nodedown -> exit(Pid, kill), self() ! Sign, interrupted
+    end.
+
+%% Lets each replica go on, wait or stop, and returns the new state.
+act(Findings, Heard, #{members := Members, lost := Lost, paused := Paused} = State, IsPatient) ->
     Decided = [{decide(Finding, State, Heard), RaName, UId} || {RaName, UId, _} = Finding <- Findings],
     Chosen = fun(Decision) -> [{RaName, UId} || {Made, RaName, UId} <- Decided, Made =:= Decision] end,
     resume(maps:without([RaName || {Decision, RaName, _} <- Decided, Decision =/= run], Paused)),
@@ -124,8 +151,7 @@ check(#{members := Known, lost := Lost, paused := Paused} = State, IsPatient) ->
     %% A queue that has a record but no other replica may have been declared again just now. The next check will tell.
     Waiting = proplists:get_keys(Chosen(wait) ++ [Replica || IsPatient, Replica <- Chosen(look_up)]),
     resume(maps:without(Waiting, maps:with(proplists:get_keys(Chosen(look_up)), Paused))),
-    State#{members := Members, lost := [Node || Node <- Lost -- Heard, lists:member(Node, Members)],
-        paused := maps:with(Waiting, Paused)}.
+    State#{lost := [Node || Node <- Lost -- Heard, lists:member(Node, Members)], paused := maps:with(Waiting, Paused)}.
 
 %% Returns what to do with a replica. Heard has the members whose answer is in, or no longer waited for.
 decide({RaName, UId, Verdict}, #{lost := Lost, paused := Paused}, Heard) ->
@@ -168,7 +194,13 @@ of_deleted_queues(Replicas) ->
 
 %% Waits until Khepri has caught up, and fails if it does not. Returns false on Mnesia, which cannot tell.
 has_current_metadata() ->
-    rabbit_khepri:is_enabled() andalso begin ok = khepri:fence(rabbit_khepri:get_store_id(), answer_ms()), true end.
+    rabbit_khepri:is_enabled() andalso begin
+        Store = rabbit_khepri:get_store_id(),
+        %% The fence asks only the leader, and a broker that has led before the cut may still take itself for that.
+        {ok, _, _} = ra:consistent_query({Store, node()}, {erlang, is_tuple, []}, answer_ms()),
+        ok = khepri:fence(Store, answer_ms()),
+        true
+    end.
 
 %% Archives these replicas of a running broker, and starts an empty one for each queue that expects one here. If that
 %% start fails, the lease holder finds the replica stopped, and rebuilds it.
