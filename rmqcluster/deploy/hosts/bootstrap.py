@@ -1,7 +1,6 @@
 """The first program that runs on a host: it receives this release if the host lacks it, and becomes its agent.
 
-Its source is passed to `python3 -c`, with the release's directory as the argument. It uses only the standard library,
-and no syntax that an old Python would reject before the check of the version.
+Its source is passed to `python3 -c`, with the release's directory as the argument. It uses only the standard library.
 """
 
 import importlib.util
@@ -12,9 +11,11 @@ import sys
 import tempfile
 import zipfile
 from pathlib import Path
+from typing import NoReturn
 
 SEND_RELEASE = b"rmqcluster: send the release"
 READY = b"rmqcluster: ready"
+UNFIT = 78  # the exit code after a line that says what the host lacks
 PYTHON_MIN = (3, 11)
 PYTHON_WITH_TIMEOUTS = (3, 11, 3)  # before this version, redis-py imports async_timeout
 
@@ -41,14 +42,20 @@ def receive(release: Path) -> None:
                 unpacked.rename(release)
 
 
+def refuse(reason: str) -> NoReturn:
+    os.write(2, f"\n{reason}\n".encode())
+    sys.exit(UNFIT)
+
+
 def main(release: Path) -> None:
-    if sys.version_info < PYTHON_MIN:
-        sys.exit("its python3 is too old. Install Python 3.11 or newer under that name")
     if sys.version_info < PYTHON_WITH_TIMEOUTS and importlib.util.find_spec("async_timeout") is None:
-        sys.exit("its Python needs the module async_timeout. Install the package python3-async-timeout")
+        refuse("its Python needs the module async_timeout. Install the package python3-async-timeout")
     os.umask(0o022)
     if not release.exists():
-        receive(release)
+        try:
+            receive(release)
+        except OSError as error:
+            refuse(f"rmqcluster cannot be copied to {release.parent}: {error.strerror}. It needs 50 MB there")
     sys.path.insert(0, str(release))
     runpy.run_module("rmqcluster.cli.hosts.agent", run_name="__main__")
 

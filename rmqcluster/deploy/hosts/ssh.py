@@ -6,7 +6,6 @@ connection. No option here concerns host keys.
 
 import inspect
 import os
-import shlex
 import socket
 import subprocess
 import tempfile
@@ -18,7 +17,7 @@ from typing import IO, Any
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
-from rmqcluster.deploy.hosts import bootstrap, layout, systemd, wire
+from rmqcluster.deploy.hosts import bootstrap, layout, login_shell, systemd, wire
 from rmqcluster.deploy.hosts.release import PackedRelease
 from rmqcluster.errors import Busy, CommandFailed, ConfigurationError, PlatformUnavailable
 
@@ -38,6 +37,16 @@ _OPTIONS = (
     "LogLevel=ERROR",
 )
 _AS_ROOT = 'if [ "$(id -u)" = 0 ]; then exec "$@"; else exec sudo -n -- "$@"; fi'
+# The system's python3 may be older than another that is installed. The oldest that will do is the most stable choice.
+_PYTHON = f"""
+for python in python3 $(seq -f python3.%g {bootstrap.PYTHON_MIN[1]} 30); do
+  "$python" -I -S -c 'import sys; sys.exit(sys.version_info < {bootstrap.PYTHON_MIN})' 2>/dev/null &&
+    exec "$python" "$@"
+done
+echo "it has no Python 3.11 or newer. Install one, as python3 or under a name like python3.11" >&2
+exit {bootstrap.UNFIT}
+"""
+_RUN_PYTHON = ("sh", "-c", _PYTHON, "sh")
 
 
 class SshHost:
@@ -99,17 +108,19 @@ class SshHost:
             **variables,
         }
         assignments = [f"{name}={value}" for name, value in environment.items()]
-        command = ["env", "-i", "-C", directory, *assignments, "python3", "-s", "-P", *arguments]
-        return self._ssh(["-t" if terminal else "-T", "-oControlMaster=no"], command)
+        command = ["env", "-i", "-C", directory, *assignments, *_RUN_PYTHON, "-s", "-P", *arguments]
+        if terminal:
+            return self._ssh(["-t", "-oControlMaster=no"], command)
+        return login_shell.without_noise(self._ssh(["-T", "-oControlMaster=no"], command, is_marked=True))
 
     def close(self) -> None:
         self._channel = None
         self._control_path = "none"
         self._resources.close()
 
-    def _ssh(self, options: Sequence[str], command: Sequence[str]) -> list[str]:
+    def _ssh(self, options: Sequence[str], command: Sequence[str], *, is_marked: bool = False) -> list[str]:
         common_options = [f"-o{option}" for option in (*_OPTIONS, f"ControlPath={self._control_path}")]
-        remote_command = shlex.join(["sh", "-c", _AS_ROOT, "sh", *command])
+        remote_command = login_shell.remote_command(["sh", "-c", _AS_ROOT, "sh", *command], is_marked=is_marked)
         return ["ssh", *options, *common_options, "--", self.destination, remote_command]
 
     def _exchange(self, request: bytes) -> bytes:
@@ -150,7 +161,7 @@ class SshHost:
         # TMPDIR may be too long for the path of a socket.
         self._control_path = keep(tempfile.TemporaryDirectory(prefix="rmqcluster-ssh-", dir="/tmp")) + "/socket"
         self._errors = keep(tempfile.TemporaryFile())  # noqa: SIM115 - closed with the connection
-        python = ["env", f"PATH={layout.ENVIRONMENT['PATH']}", "python3", "-I"]  # the same for every user who logs in
+        python = ["env", f"PATH={layout.ENVIRONMENT['PATH']}", *_RUN_PYTHON, "-I"]  # the same for every user
         agent = [*python, "-c", inspect.getsource(bootstrap), str(self._release.directory), self._call_id]
         argv = self._ssh(["-T", "-oControlMaster=yes"], agent)
         ours, theirs = socket.socketpair()
@@ -169,6 +180,8 @@ class SshHost:
             last_lines = self._errors.read().decode(errors="replace").strip().splitlines()[-2:]
         self.close()
         reason = printable(" ".join(last_lines) or str(error), 400).rstrip(".")
+        if self._process.returncode == bootstrap.UNFIT and last_lines:
+            return f"{self.destination}: {printable(last_lines[-1], 400)}"
         if 0 < self._process.returncode < FAILED:
             return f"{self.destination} has to run python3 as root or with `sudo -n`, but: {reason}"
         advice = f"This has to work without a question:  ssh {self.destination} true"

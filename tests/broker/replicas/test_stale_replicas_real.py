@@ -160,6 +160,8 @@ def frozen(rig, others):
 @pytest.mark.parametrize("absence", [cut_off, frozen])
 def test_a_member_that_ran_on_replaces_them_before_they_speak(brokers, absence):
     away, *others = brokers
+    if absence is frozen and evaluate(away, "rabbit_khepri:is_enabled()") == "false":
+        pytest.skip("Mnesia stays split after a freeze, until a supervisor restarts the broker")
     with channel(away) as on:
         for queue in ("cut", "later", "untouched"):
             fill(on, queue, OLD)

@@ -107,7 +107,7 @@ class MockConnection(SshHost):
             raise PlatformUnavailable(f"{self.destination} is unreachable")
         return agent.answer(self._machine, request)
 
-    def _ssh(self, options, command):
+    def _ssh(self, options, command, is_marked=False):
         raise AssertionError(f"a mock host runs no command: {command}")
 
 
