@@ -57,6 +57,11 @@ services:
     entrypoint: [sh, -ec]
     command:
       - |
+        # Redis would refuse a file with a torn write at every start.
+        manifest=appendonlydir/appendonly.aof.manifest
+        if [ -e $$manifest ] && ! { grep -q '^file ' $$manifest && redis-check-aof $$manifest; }; then
+          rm -rf appendonlydir.damaged; mv appendonlydir appendonlydir.damaged
+        fi
         exec redis-server --appendonly yes --notify-keyspace-events Ex - <<END
         user default on #$$(tr -d '\r\n' </run/secrets/mq_redis_pass | sha256sum | cut -c1-64) ~* &* +@all
         END

@@ -13,6 +13,18 @@ hashed() {
   printf %s "$password" | sha256sum | cut -d ' ' -f 1
 }
 
+# Redis would refuse an append-only file with a torn write at every start.
+cd "$(sed -n 's/^dir //p' "$1" | tail -n 1 | tr -d '"')" || true
+# <!-- repair -->
+manifest=appendonlydir/appendonly.aof.manifest
+is_sound() { grep -q '^file ' $manifest && redis-check-aof $manifest; }
+if [ -e $manifest ] && command -v redis-check-aof >/dev/null && ! is_sound; then
+  rm -rf appendonlydir.damaged
+  cp -a appendonlydir appendonlydir.damaged || true
+  echo y | redis-check-aof --fix $manifest && is_sound || rm -r appendonlydir
+fi
+# <!-- /repair -->
+
 members=$(hashed "$REDIS_PASS_FILE")
 admin=$(hashed "$REDIS_ADMIN_PASS_FILE")
 # Nobody can log in as the default user. It needs its rights all the same: Redis replays transactions from its file as this

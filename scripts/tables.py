@@ -26,6 +26,7 @@ from rmqcluster.cluster.rules.engine import Rule
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.cluster.status.model import MemberStatus, OperationStatus, Status, Verdict
 from rmqcluster.cluster.store.keys import KEYS, rights
+from rmqcluster.deploy.redis_repair import REPAIR
 from rmqcluster.supervisor.api import metrics
 from rmqcluster.supervisor.api.routes import TABLE as ROUTES
 from rmqcluster.tasks.scheduling import metrics as task_metrics
@@ -265,7 +266,7 @@ def _signature(function: Any, called: str, is_property: bool) -> str:
 BLOCKS = {
     "docs/python.md": {"api": api},
     "docs/redis.md": {"keys": keys, "acl": acl},
-    "image/redis-start.sh": {"rights": lambda: f"rights='{rights()}'"},
+    "image/redis-start.sh": {"rights": lambda: f"rights='{rights()}'", "repair": lambda: REPAIR},
     "docs/tasks.md": {"tasks": task_rules},
     "docs/architecture.md": {"layers": layers},
     "docs/commands.md": {"commands": commands},

@@ -22,6 +22,7 @@ class Shell:
     has_files: bool = True  # False for a stack that is known only by its name
     hosting: Hosting = Hosting.UNKNOWN
     project: str = ""  # a shell word for the name of the stack or of the Compose project, if that is known
+    destinations: tuple[tuple[str, str], ...] = ()  # pairs of a host's name and what the operator's ssh calls it
 
     @property
     def prefix(self) -> str:
@@ -118,8 +119,14 @@ class ServiceCommand:
         template = SERVICE_COMMANDS[shell.hosting].get(self.action, "")
         if "{project}" in template and not shell.project:
             return ""
-        host = shell_word(self.node.rpartition("@")[2])
-        return template.format(rmqcluster=shell.prefix, project=shell.project, node=shell_word(self.node), host=host)
+        host = self.node.rpartition("@")[2]
+        return template.format(
+            rmqcluster=shell.prefix,
+            project=shell.project,
+            node=shell_word(self.node),
+            host=shell_word(host),
+            login=shell_word(dict(shell.destinations).get(host, host)),
+        )
 
 
 @dataclass(frozen=True, slots=True)

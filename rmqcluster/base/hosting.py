@@ -26,7 +26,7 @@ class Hosting(Enum):
 
 
 _JOURNAL = "sudo journalctl -u rmqcluster --lines 200"
-_SYSTEMD = {action: f"ssh -t {{host}} sudo systemctl {action} rmqcluster" for action in ("start", "stop")}
+_SYSTEMD = {action: f"ssh -t {{login}} sudo systemctl {action} rmqcluster" for action in ("start", "stop")}
 _SCALE = "docker service scale {project}_{host}"
 # Templates by action. In Docker, a member's service has the name of its host. `logs` is listed only where our own
 # command does not work, and `start` only where nothing else starts a member.
@@ -34,8 +34,8 @@ SERVICE_COMMANDS: dict[Hosting, dict[str, str]] = {
     Hosting.UNKNOWN: {},
     Hosting.DEMO: {"stop": "{rmqcluster} kill {node}"},
     Hosting.SWARM: {"stop": f"{_SCALE}=0"},
-    Hosting.SSH: _SYSTEMD,
-    Hosting.HOSTS: {**_SYSTEMD, "logs": f"ssh -t {{host}} {_JOURNAL}", "all logs": _JOURNAL},
+    Hosting.SSH: {**_SYSTEMD, "start": "{rmqcluster} up"},  # the host may have been reinstalled
+    Hosting.HOSTS: {**_SYSTEMD, "logs": f"ssh -t {{login}} {_JOURNAL}", "all logs": _JOURNAL},
     Hosting.COMPOSE: {
         "start": "docker compose -p {project} start {host}",
         "stop": "docker compose -p {project} stop {host}",

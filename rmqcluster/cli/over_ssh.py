@@ -13,7 +13,7 @@ from rmqcluster.operate.targets.over_ssh import SshTarget
 
 # The commands with `target_options` that can handle an `SshTarget`. All others with that decorator are refused.
 RUN_HERE = frozenset(
-    {"init", "check", "up", "scale", "restart", "rotate", "down", "logs", "haproxy", "env"}
+    {"init", "check", "up", "scale", "restart", "rotate", "down", "clean", "logs", "haproxy", "env"}
     | {"backup", "restore", "messages", "migrate", "purge", "shell"}
 )
 _NO_TASKS = "`up` runs no schedulers or workers there"
@@ -30,7 +30,6 @@ def refuse_unless_built() -> None:
             "render": f"They have no stack file. Type:  {Command('up --plan')}",
             "start": f"Type:  {Command('up')}",
             "kill": "Type on the member's host:  systemctl kill --signal=SIGKILL rmqcluster",
-            "clean": f"Type  {Command('down')}  and then remove /var/lib/rabbitmq/mnesia and /var/lib/rmqcluster-redis",
         }
         raise _refusal(advice.get(_verb(), _ON_A_HOST))
 

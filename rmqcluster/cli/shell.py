@@ -12,7 +12,7 @@ from rmqcluster.base.commands import Here, Shell, shell_word
 from rmqcluster.base.config.container_setup import ContainerSetup, container_setup
 from rmqcluster.base.config.container_shell import container_shell
 from rmqcluster.base.hosting import Hosting
-from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE, STACK_VARIABLE
+from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE, DESTINATIONS_VARIABLE, STACK_VARIABLE
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.base import ClusterTarget
@@ -29,7 +29,9 @@ def choose_shell(target: "ClusterTarget | None" = None) -> None:
     if stack := os.environ.get(STACK_VARIABLE):
         Here.shell = Shell(program=prefix or _program(), hosting=Hosting.SWARM, project=shell_word(stack))
     elif prefix:
-        Here.shell = Shell(program=prefix, hosting=Hosting.SSH)
+        pairs = (pair.partition("=") for pair in os.environ.get(DESTINATIONS_VARIABLE, "").split())
+        destinations = tuple((name, destination) for name, _, destination in pairs)
+        Here.shell = Shell(program=prefix, hosting=Hosting.SSH, destinations=destinations)
     elif target is None:
         Here.shell = Shell(program=_program())
     elif target.hosting is not Hosting.HOSTS or setup is ContainerSetup.NONE:

@@ -249,7 +249,7 @@ def _policy(reader: Reader) -> Policy:
 
 def _paths(reader: Reader) -> Paths:
     paths = reader.filled(Paths)
-    return replace(paths, home=paths.mnesia_base.parent)
+    return replace(paths, home=reader.optional(table.BROKER_HOME) or paths.mnesia_base.parent)
 
 
 def _accounts(reader: Reader) -> tuple[Account, ...]:

@@ -201,7 +201,9 @@ NODE_PORT = _node.shown("RABBITMQ_NODE_PORT", "5672", parse.port, field="amqp_po
 EPMD_PORT = _node.shown("ERL_EPMD_PORT", "4369", parse.port)
 """port of epmd, where Erlang nodes find each other"""
 MNESIA_BASE = _paths.shown("RABBITMQ_MNESIA_BASE", "/var/lib/rabbitmq/mnesia", parse.absolute_path)
-"""where the broker keeps its data; the directory above it is the broker's home"""
+"""where the broker keeps its data"""
+BROKER_HOME = _paths.shown("RMQCLUSTER_BROKER_HOME", None, parse.absolute_path, field="home")
+"""the broker's home, where its cookie is written; by default the directory above its data"""
 CONFIG_FILE = _paths.shown("RABBITMQ_CONFIG_FILE", "/etc/rabbitmq/rabbitmq.conf", parse.absolute_path)
 """the broker's main configuration file"""
 CONFIG_FILES = _paths.shown("RABBITMQ_CONFIG_FILES", "/etc/rabbitmq/conf.d/*.conf", parse.path_pattern)

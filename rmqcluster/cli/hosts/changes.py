@@ -185,6 +185,7 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
         environment.set_values(target.directory / layout.ENV, edits)
     with ended_in_order():
         change.platform.commit()
+        change.copy_data_ahead(say)
         if not plan.steps:
             with waiting_for("the members", say) as progress:
                 change.await_health(progress)

@@ -1,6 +1,7 @@
-"""The commands that stop the demo or a stack: `down` keeps its data, and `clean` removes it.
+"""The commands that stop a cluster: `down` keeps its data, and `clean` removes it.
 
-Plain hosts support neither, so `as_stack` raises an error there, whose advice is its second argument.
+Hosts that were installed by hand support neither, so `as_stack` raises an error there, whose advice is its second
+argument.
 """
 
 import click
@@ -57,7 +58,7 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
 @click.option(
     "--name",
     metavar="NAME",
-    help="Confirm without a question, by giving the stack's name or the word demo. --yes is not enough.",
+    help="Confirm without a question, by giving the name that it would ask for. --yes is not enough.",
 )
 @run_options
 @json_option
@@ -65,8 +66,12 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
 def clean(target: ClusterTarget, name: str | None, options: RunOptions) -> int:
     """Stop the cluster and remove its data, on all hosts: every message and every row is lost.
 
-    It asks for the stack's name, or for the word demo.
+    It asks for the stack's name, for the name of the directory of hosts over ssh, or for the word demo.
     """
+    if isinstance(target, SshTarget):
+        from rmqcluster.cli.hosts import cleaning
+
+        return cleaning.clean(target, name, options)
 
     def remove(progress: Say) -> Printout:
         if _remove(target, progress):

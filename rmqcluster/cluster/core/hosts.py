@@ -17,6 +17,7 @@ _NODE_OF_DEMO = re.compile(r"rmq[0-9]@localhost")
 MEMBERS_VARIABLE = "STACK_MEMBERS"
 STACK_VARIABLE = "STACK_OPERATED"  # tells a command in a container the name of its stack, for its questions
 COMMAND_VARIABLE = "STACK_COMMAND"  # tells it how the operator calls rmqcluster for that stack, for its advice
+DESTINATIONS_VARIABLE = "STACK_DESTINATIONS"  # tells it how the operator's ssh reaches each host: NAME=DESTINATION …
 HOSTS_VARIABLE = "MEMBER_HOSTS"  # in a directory's `.env`: the hosts to which `up` deploys over ssh
 DEMO_DIRECTORY_VARIABLE = "DEMO_DIR"
 DEFAULT_DEMO_DIRECTORY = ".demo"

@@ -9,7 +9,7 @@ from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
-from rmqcluster.deploy.hosts import certificates, layout, preflight, redis_service, release
+from rmqcluster.deploy.hosts import certificates, firewall, layout, preflight, redis_service, release
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
 from rmqcluster.deploy.hosts.wanted import WantedHosts
@@ -72,8 +72,11 @@ class HostsChange:
         fleet = self._fleet
         if refusals := (*preflight.unreachable(fleet), *self._refusals, *preflight.version_refusals(fleet)):
             return RolloutPlan(refusals=refusals)
+        ports = firewall.findings(fleet, self._wanted)
+        if ports.refusals:
+            return ports
         findings = preflight.validated(fleet, self._wanted, everywhere=everywhere)
-        return replace(findings, warnings=(*self._warnings(), *findings.warnings))
+        return replace(findings, warnings=(*self._warnings(), *ports.warnings, *findings.warnings))
 
     def plan(self, *, remove_leftovers: bool = False) -> RolloutPlan:
         checks = self.checked()
@@ -86,6 +89,14 @@ class HostsChange:
         return replace(
             plan, warnings=(*checks.warnings, *plan.warnings), afterwards=(*plan.afterwards, *self._remaining_tls())
         )
+
+    def copy_data_ahead(self, say: Say) -> None:
+        """Copy most of the data that is to move while its members serve, so that each is away only briefly."""
+        fleet = self._fleet
+        for name in fleet.wanted:
+            host = fleet.hosts[name]
+            while fleet.facts[name].is_moving and (left_bytes := host.call("copy_ahead", fleet.project.identity)):
+                say(f"{name}: {left_bytes / 2**20:,.0f} MiB of its data are left to copy")
 
     def await_health(self, say: Say) -> None:
         """Give a cluster that needs no change a short time to become healthy, and more while a copy or boot advances.

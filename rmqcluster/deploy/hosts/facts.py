@@ -11,6 +11,12 @@ from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.hosts import layout
 
 FileSet = Mapping[str, bytes]  # contents by the names in `layout`; a file that does not exist is left out
+_IDENTITY = (table.NODENAME, table.USE_LONGNAME, table.MNESIA_BASE, table.BROKER_HOME, table.RABBITMQ_DIR)
+
+
+def identity_in(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings that say what a member is called, and where its data and its RabbitMQ are."""
+    return {row.name: settings[row.name] for row in _IDENTITY if row.name in settings}
 
 
 def digest(content: bytes) -> str:
@@ -78,6 +84,7 @@ class HostFacts:
     redis_host: str  # where its member looks for the Redis that `up` runs
     cluster: ClusterRecord
     start: StartRecord
+    is_moving: bool = False  # the wanted settings have its data copied to another directory
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> "HostFacts":

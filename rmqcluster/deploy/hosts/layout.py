@@ -14,6 +14,7 @@ START_RECORD = HOME / "start.json"
 REDIS_HOST_FILE = HOME / "redis-host"
 REDIS_HOME = HOME / "redis"
 REDIS_DATA = PurePosixPath("/var/lib/rmqcluster-redis")
+BROKER_HOME = PurePosixPath("/var/lib/rabbitmq")
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENVIRONMENT = {"PATH": SYSTEM_PATH, "LANG": "C.UTF-8", "HOME": "/root"}  # of the agent and of commands
 
@@ -30,6 +31,7 @@ LAUNCHER = "rmqcluster"
 NEEDRESTART = "needrestart.conf"
 REDIS_CONF = "redis.conf"
 REDIS_CERTIFICATE = "redis.pem"
+REDIS_REPAIR = "repair.sh"
 REDIS_ACCESS = "access"  # lists the passwords' hashes, the ports and the certificate that Redis was started with
 REDIS_UNIT = "rmqcluster-redis.service"
 PACKAGE_UNIT = "rabbitmq-server.service"
@@ -63,6 +65,6 @@ MEMBER_FILES = {
     UNIT: ManagedFile(UNITS / UNIT, 0o644),
 }
 REDIS_FILES = {
-    **{name: ManagedFile(REDIS_HOME / name) for name in (REDIS_CONF, REDIS_CERTIFICATE, REDIS_ACCESS)},
+    **{name: ManagedFile(REDIS_HOME / name) for name in (REDIS_CONF, REDIS_CERTIFICATE, REDIS_ACCESS, REDIS_REPAIR)},
     REDIS_UNIT: ManagedFile(UNITS / REDIS_UNIT, 0o644),
 }

@@ -11,8 +11,11 @@ import shutil
 import socket
 import sys
 import tempfile
+import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from datetime import UTC, datetime
 from importlib import import_module
 from pathlib import Path, PurePosixPath
@@ -31,7 +34,9 @@ from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.unclean_stop import UncleanMark
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.deploy.hosts import layout
-from rmqcluster.deploy.hosts.facts import FileSet, digest
+from rmqcluster.deploy.hosts.data_directory import MARK, delete
+from rmqcluster.deploy.hosts.data_move import DataMove
+from rmqcluster.deploy.hosts.facts import FileSet, digest, identity_in
 from rmqcluster.deploy.hosts.layout import ManagedFile
 from rmqcluster.deploy.hosts.systemd import Systemd
 from rmqcluster.errors import ConfigurationError, NotRunning
@@ -39,6 +44,9 @@ from rmqcluster.errors import ConfigurationError, NotRunning
 CONNECT_SECONDS = 3.0
 REDIS_START_SECONDS = 30.0
 POLL_SECONDS = 0.1
+COPY_SECONDS = 10.0  # of one request
+SETTLED_SECONDS = 5.0  # a file that has changed since is left for the last part of a copy
+PROBES_AT_ONCE = 64
 
 
 class Machine:
@@ -48,6 +56,7 @@ class Machine:
         self._resources = resources
         self._systemd = systemd
         self._root = root
+        self._began_at = time.time()
 
     def ping(self) -> None:
         """Do nothing. Any request keeps the agent alive."""
@@ -69,12 +78,14 @@ class Machine:
         settings = self._settings(identity)
         needs = []
         version = None
+        is_moving = False
         try:
             version = find_scripts({}, settings.rabbitmq_dir).version
-            self._group_of(BROKER_USER)
+            move = self._move_to(identity)
+            is_moving = move.is_due
         except ConfigurationError as error:
             needs.append(str(error))
-        disk = DataVolume(settings).read()
+        disk = DataVolume(replace(settings, paths=move.present.paths) if is_moving else settings).read()
         files = self._read(layout.MEMBER_FILES)
         member, package_broker, redis = self._systemd.states(layout.UNIT, layout.PACKAGE_UNIT, layout.REDIS_UNIT)
         return {
@@ -96,7 +107,23 @@ class Machine:
             "redis_host": (self._content(layout.REDIS_HOST_FILE) or b"").decode(errors="replace").strip(),
             "cluster": self._record(layout.CLUSTER_RECORD),
             "start": self._record(layout.START_RECORD),
+            "is_moving": is_moving,
         }
+
+    def data_obstacles(self, identity: Mapping[str, str]) -> list[str]:
+        """Return why the broker could not use the wanted directory for its data."""
+        return list(self._move_to(identity).obstacles())
+
+    def copy_ahead(self, identity: Mapping[str, str]) -> int:
+        """Copy some of the running member's data to the wanted directory, and return how many bytes are left."""
+        return self._move_to(identity).copy_ahead(self._began_at - SETTLED_SECONDS, COPY_SECONDS)
+
+    def remove_copies(self, identity: Mapping[str, str]) -> None:
+        """Delete what moves of the member's data have left in other directories."""
+        present = self._move_to(identity).source
+        for copy in present.copies():
+            copy.remove()
+        present.unmark()
 
     def unresolved(self, names: Sequence[str]) -> list[str]:
         """Return those of these host names that have no address here."""
@@ -110,10 +137,13 @@ class Machine:
 
     def reaches(self, host: str, ports: Sequence[int]) -> bool:
         """Tell whether one of a host's ports accepts a connection from here."""
-        for port in ports:
-            with suppress(OSError), socket.create_connection((host, port), CONNECT_SECONDS):
-                return True
-        return False
+        return any(_answer(host, port) == "open" for port in ports)
+
+    def probe(self, ports: Mapping[str, Sequence[int]]) -> dict[str, list[str]]:
+        """Connect to these ports of each host, and return "open", "refused" or "silent" for each."""
+        with ThreadPoolExecutor(PROBES_AT_ONCE) as pool:
+            answers = {host: [pool.submit(_answer, host, port) for port in ports[host]] for host in ports}
+        return {host: [answer.result() for answer in answers[host]] for host in ports}
 
     def journal(self, unit: str, count: int | None, since: int = 0, cursor: str = "") -> list[dict[str, Any]]:
         return self._systemd.journal(unit, count, since, cursor)
@@ -152,6 +182,7 @@ class Machine:
             # The cookie is the package's own, or that of a member which was removed.
             for name in (COOKIE_FILE, KEYRING_FILE):
                 (settings.paths.home / name).unlink(missing_ok=True)
+            self._move_to(identity).create_directory()
         digests = {name: digest(content) for name, content in files.items()}
         version = find_scripts({}, settings.rabbitmq_dir).version
         self._restart(files, {"revision": revision, "digests": digests, "version": version})
@@ -175,7 +206,7 @@ class Machine:
 
     def was_killed(self, identity: Mapping[str, str]) -> bool:
         """Tell whether the stopped member's broker did not finish its shutdown."""
-        settings = self._settings(identity)
+        settings = self._move_to(identity).present
         return UncleanMark(settings.paths.mnesia_base, settings.node).is_set()
 
     def remove_member(self) -> None:
@@ -213,9 +244,46 @@ class Machine:
                 with tempfile.TemporaryDirectory(prefix=".", dir=release.parent) as trash:
                     release.rename(Path(trash, "release"))
 
+    def belongings(self, identity: Mapping[str, str]) -> list[str]:
+        """Return the paths that `remove_belongings` and `remove_rmqcluster` delete."""
+        paths = [*self._belongings(identity), self._path(layout.CLUSTER_RECORD), self._path(layout.RELEASES)]
+        return [str(path) for path in paths if path.exists()]
+
+    def remove_belongings(self, identity: Mapping[str, str]) -> None:
+        """Delete the data, files and units of the stopped member and Redis."""
+        for path in self._belongings(identity):
+            delete(path)
+        self._systemd.reload()
+
+    def remove_rmqcluster(self) -> None:
+        """Delete the cluster's record and all releases, also the one that this agent runs."""
+        for path in (layout.CLUSTER_RECORD, layout.RELEASES):
+            delete(self._path(path))
+        for directory in (layout.MEMBER_FILES[layout.CA].path.parent, layout.REDIS_HOME, layout.HOME):
+            with suppress(OSError):  # the operator's own files stay
+                self._path(directory).rmdir()
+
+    def _belongings(self, identity: Mapping[str, str]) -> list[Path]:
+        """Return the paths in the order of their removal: the data before the settings that say where it is."""
+        move = self._move_to(identity)
+        directories = [*move.source.copies(), move.source]
+        data = [path for directory in directories for path in (*directory.entries(), directory.base / MARK)]
+        cookies = [move.present.paths.home / name for name in (COOKIE_FILE, KEYRING_FILE)]
+        records = (layout.REDIS_DATA, layout.PREVIOUS, layout.START_RECORD, layout.REDIS_HOST_FILE)
+        managed = (file.path for files in (layout.REDIS_FILES, layout.MEMBER_FILES) for file in files.values())
+        return [*data, *cookies, *map(self._path, (*records, *managed))]
+
+    def _move_to(self, identity: Mapping[str, str]) -> DataMove:
+        """Return the way from the settings on this host, if it has any, to those with this identity."""
+        env = self._content(layout.HOME / layout.ENV)
+        present = identity if env is None else identity_in(self._member_settings({layout.ENV: env}))
+        owner = (self._user_id(BROKER_USER), self._group_of(BROKER_USER))
+        return DataMove(self._settings(present), self._settings(identity), owner)
+
     def _restart(self, files: FileSet | None, record: Mapping[str, Any]) -> None:
         self._systemd.stop(layout.UNIT)
         if files is not None:
+            self._move_to(identity_in(self._member_settings(files))).complete()
             self._replace(layout.MEMBER_FILES, files, self._group_of(BROKER_USER))
         self._write(layout.START_RECORD, json.dumps(record).encode())
         self._systemd.start(layout.UNIT)
@@ -241,11 +309,11 @@ class Machine:
                     return [program, user]
         return []
 
+    def _user_id(self, user: str) -> int:
+        return _account(user).pw_uid
+
     def _group_of(self, user: str) -> int:
-        try:
-            return pwd.getpwnam(user).pw_gid
-        except KeyError:
-            raise ConfigurationError(f"there is no user {user}. Install the package that creates it") from None
+        return _account(user).pw_gid
 
     def _path(self, path: PurePosixPath) -> Path:
         return self._root / path.relative_to("/")
@@ -275,3 +343,20 @@ class Machine:
         else:
             self._path(path).parent.mkdir(parents=True, exist_ok=True)
             write_file(self._path(path), content, mode, (-1, group))
+
+
+def _account(user: str) -> pwd.struct_passwd:
+    try:
+        return pwd.getpwnam(user)
+    except KeyError:
+        raise ConfigurationError(f"there is no user {user}. Install the package that creates it") from None
+
+
+def _answer(host: str, port: int) -> str:
+    try:
+        socket.create_connection((host, port), CONNECT_SECONDS).close()
+    except ConnectionRefusedError:
+        return "refused"
+    except OSError:
+        return "silent"
+    return "open"

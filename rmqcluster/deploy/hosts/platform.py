@@ -21,7 +21,7 @@ from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
 from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.hosts.wanted import WantedHosts
-from rmqcluster.deploy.rollout.files import permitted_features, plugin_change
+from rmqcluster.deploy.rollout.files import REDIS_STARTS_EMPTY, permitted_features, plugin_change
 from rmqcluster.deploy.rollout.model import COOKIE, SILENCE_SECONDS, Companion, Deployment, Intent, Seat
 from rmqcluster.deploy.rollout.results import check_switched, last_words
 from rmqcluster.deploy.rollout.rotation import CREDENTIALS, end_rotation
@@ -49,11 +49,12 @@ class HostsPlatform:
         fleet.store(replace(fleet.record, hosts={**fleet.record.hosts, **destinations}))
 
     def tidy(self) -> None:
-        """Finish after a rollout: drop the hosts that have left, unused releases, and the record of any rotation."""
+        """Finish a rollout: drop the hosts that have left, unused releases and data, and any rotation's record."""
         assert self._wanted is not None
         fleet = self._fleet
         self.remove([name for name in fleet.hosts if name not in fleet.wanted])
         fleet.call(fleet.hosts, "prune_releases", self._wanted.release.directory.name)
+        fleet.call(fleet.wanted, "remove_copies", fleet.project.identity)
         record = fleet.record
         current = self._wanted.project.fingerprints | self._wanted.certificates.fingerprints
         replaced = {old for name, old in record.secrets.items() if name in current} | {*record.replaced_secrets}
@@ -152,7 +153,7 @@ class HostsPlatform:
         other_hosts = {name for name, facts in fleet.facts.items() if facts.redis_files}
         other_hosts |= {facts.redis_host or "an unknown host" for facts in fleet.started.values()}
         if other_hosts := other_hosts - {wanted_host}:
-            return [f"moves from {', '.join(sorted(other_hosts))} to {wanted_host}"]
+            return [f"moves from {', '.join(sorted(other_hosts))} to {wanted_host}", REDIS_STARTS_EMPTY]
         return [] if fleet.facts[wanted_host].redis.runs else [f"not running on {wanted_host}"]
 
     def _companions(self) -> tuple[Companion, ...]:

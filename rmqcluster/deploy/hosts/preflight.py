@@ -27,10 +27,13 @@ def unreachable(fleet: HostFleet) -> list[str]:
 
 def host_refusals(fleet: HostFleet, wanted: WantedHosts) -> Iterator[str]:
     """Yield what the hosts that have answered need, or have in the way."""
+    identity = fleet.project.identity
     unresolved = fleet.call(fleet.wanted, "unresolved", fleet.wanted)
+    obstacles = fleet.call([name for name in fleet.wanted if not fleet.facts[name].needs], "data_obstacles", identity)
     for name in fleet.wanted:
         facts = fleet.facts[name]
-        reasons = [*facts.needs, *_foreign_broker(facts), *_takeover(facts, wanted), *_lockouts(fleet, facts, wanted)]
+        reasons = [*facts.needs, *obstacles.get(name, ())]
+        reasons += [*_foreign_broker(facts), *_takeover(facts, wanted), *_lockouts(fleet, facts, wanted)]
         if unresolved[name]:
             reasons.append(f"it cannot resolve {', '.join(unresolved[name])}. Add each to DNS or to its /etc/hosts")
         yield from (f"{name}: {reason}" for reason in reasons)
@@ -74,7 +77,7 @@ def _lockouts(fleet: HostFleet, facts: HostFacts, wanted: WantedHosts) -> Iterat
         facts.settings.get(data.name, data.default) != wanted.settings.get(data.name, data.default)
         and not facts.has_data
     ):
-        yield f"its data is not in the new {data.name}. Put the former value back, or stop it and move the data"
+        yield f"its data is neither in the former nor in the new {data.name}. Mount its disk, or undo the edit"
     if facts.member.is_stopped:
         is_switched = COOKIE in Intent.from_text(fleet.record.intent).rotating
         if COOKIE in wanted.changing_secrets(facts) and not is_switched:

@@ -16,7 +16,7 @@ from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.hosts import layout
-from rmqcluster.deploy.hosts.facts import digest
+from rmqcluster.deploy.hosts.facts import digest, identity_in
 from rmqcluster.deploy.pki import provided
 from rmqcluster.deploy.pki.provided import ProvidedFiles
 from rmqcluster.deploy.rollout.model import SIZES
@@ -30,7 +30,6 @@ TLS = "TLS"
 TLS_NAMES = "TLS_NAMES"
 FILE_BYTES_MAX = 64 * files.MIB
 _FOR_UP = (HOSTS_VARIABLE, CLUSTER_ID, REDIS_ON, TLS, TLS_NAMES, *provided.VARIABLES)  # members do not get these
-_IDENTITY = (table.NODENAME, table.USE_LONGNAME, table.MNESIA_BASE, table.RABBITMQ_DIR)
 _DESTINATION = re.compile(r"(?:\w[\w.-]{0,63}@)?\w[\w.:-]{0,252}", re.ASCII)
 _NOT_ON_HOSTS = {
     **dict.fromkeys(("TASKS", "POSTGRES"), "`up` runs no schedulers, workers or PostgreSQL on hosts"),
@@ -126,11 +125,14 @@ class HostsProject:
     @property
     def identity(self) -> dict[str, str]:
         """The settings that say what a member is called, and where its data and its RabbitMQ are."""
-        return {row.name: self.variables[row.name] for row in _IDENTITY if row.name in self.variables}
+        return identity_in(self.member_settings)
 
     @property
     def member_settings(self) -> dict[str, str]:
-        return {name: value for name, value in self.variables.items() if name not in _FOR_UP}
+        settings = {name: value for name, value in self.variables.items() if name not in _FOR_UP}
+        if table.MNESIA_BASE.name in settings:  # the directory above it may be root's, and the tools look for it here
+            settings.setdefault(table.BROKER_HOME.name, str(layout.BROKER_HOME))
+        return settings
 
     @property
     def fingerprints(self) -> dict[str, str]:

@@ -11,6 +11,7 @@ from rmqcluster.base.config import table
 from rmqcluster.cluster.store.keys import rights
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
+from rmqcluster.deploy.redis_repair import REPAIR
 
 NAME = "Redis service"  # in a plan; no host can have this name
 USER = "rmqcluster"
@@ -23,6 +24,8 @@ After=network.target
 StartLimitIntervalSec=0
 
 [Service]
+WorkingDirectory={directory}
+ExecStartPre=-/bin/sh {repair}
 ExecStart={program} {configuration}
 User={user}
 StateDirectory={data}
@@ -81,12 +84,15 @@ def files_for(host: HostFacts, clients: Sequence[Mapping[str, str]], prefix: str
     unit = _UNIT.format(
         program=program,
         configuration=layout.REDIS_FILES[layout.REDIS_CONF].path,
+        repair=layout.REDIS_FILES[layout.REDIS_REPAIR].path,
         user=user,
+        directory=layout.REDIS_DATA,
         data=layout.REDIS_DATA.name,
     )
     return files | {
         layout.REDIS_CONF: "\n".join([*lines, ""]).encode(),
         layout.REDIS_ACCESS: "\n".join([*access, ""]).encode(),
+        layout.REDIS_REPAIR: f"{REPAIR}\n".replace("redis-check", f"{user}-check").encode(),
         layout.REDIS_UNIT: unit.encode(),
     }
 

@@ -29,7 +29,7 @@ class Systemd:
     def start(self, unit: str) -> None:
         """Start a unit from its present file, now and at every boot. If it fails, only its state shows that."""
         _run("systemctl", "enable", "--no-reload", unit)
-        _run("systemctl", "daemon-reload")
+        self.reload()
         programs.run(["systemctl", "reset-failed", unit], SECONDS)
         programs.run(["systemctl", "start", unit], SECONDS)
 
@@ -39,6 +39,9 @@ class Systemd:
 
     def disable(self, unit: str) -> None:
         _run("systemctl", "disable", unit)
+
+    def reload(self) -> None:
+        _run("systemctl", "daemon-reload")
 
     def mask(self, unit: str) -> None:
         """Forbid starting a unit, from the next `start` of any other on."""
@@ -54,6 +57,14 @@ class Systemd:
             text = message if isinstance(message, str) else bytes(message).decode(errors="replace")
             entries.append({"at": int(entry["__REALTIME_TIMESTAMP"]) / 1e6, "text": text, "cursor": entry["__CURSOR"]})
         return [entry for entry in entries if entry["at"] >= since]
+
+
+def waiting_for_mount(unit: str, directory: str) -> str:
+    """Return the text of a member's unit that also requires the mount of this directory, if one is given."""
+    if not directory:
+        return unit
+    escaped = directory.replace("%", "%%").replace("\\", "\\\\").replace('"', '\\"')
+    return unit.replace("\nRequiresMountsFor=", f'\nRequiresMountsFor="{escaped}" ', 1)
 
 
 def _run(*argv: str) -> str:

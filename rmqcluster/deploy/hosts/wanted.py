@@ -12,6 +12,7 @@ from rmqcluster.deploy.hosts.certificates import IssuedCertificates
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
 from rmqcluster.deploy.hosts.project import HostsProject
 from rmqcluster.deploy.hosts.release import PackedRelease
+from rmqcluster.deploy.hosts.systemd import waiting_for_mount
 from rmqcluster.deploy.rollout.files import file_differences, setting_differences
 from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, group_of
 
@@ -67,6 +68,8 @@ class WantedHosts:
             yield f"{layout.MEMBER_FILES[name].path} was edited on the host, and is replaced"
         if host.version not in (None, host.installed_version):
             yield f"runs RabbitMQ {host.version}, but {host.installed_version} is installed"
+        if host.is_moving:
+            yield "its data is copied to the new directory, and removed from the old one at the end"
         for name in sorted({*host.settings, *self.settings} - {table.SIZE.name, table.QUORUM_VHOSTS.name}):
             yield from self._setting_differences(host, name)
         files = self._files_without_env(host)
@@ -91,6 +94,10 @@ class WantedHosts:
         if self.issues_certificates and host.files.get(layout.CA, self.certificates.ca) != self.certificates.ca:
             yield AUTHORITY
 
+    @property
+    def _data_directory(self) -> str:
+        return self.settings.get(table.MNESIA_BASE.name, "")
+
     def _pem_files(self) -> dict[str, str]:
         """Return the names of the PEM files that `up` installs, by the variables that point to them."""
         if not self.issues_certificates:
@@ -102,7 +109,7 @@ class WantedHosts:
             **self.files,
             layout.LAUNCHER: self.release.launcher(host.python),
             layout.NEEDRESTART: f"{layout.NEEDRESTART_LINE}\n".encode(),
-            layout.UNIT: (assets.ROOT / layout.UNIT).read_bytes(),
+            layout.UNIT: waiting_for_mount((assets.ROOT / layout.UNIT).read_text(), self._data_directory).encode(),
         }
         if self.issues_certificates:
             files |= {layout.CA: self.certificates.ca, layout.CERTIFICATE: self.certificates.members[host.name]}

@@ -23,6 +23,7 @@ _GRACE_PERIOD = (
     "clients of a lost host now wait that long, and a shorter stall costs nothing. Up to rmqcluster 0.15.0 "
     "the default was 1.5; set that to keep it"
 )
+REDIS_STARTS_EMPTY = "on another host it starts empty, which ends any pause of automatic actions and drops the history"
 
 
 def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]:

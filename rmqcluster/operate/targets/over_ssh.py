@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from rmqcluster.base.commands import UP, Here
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.process import programs
-from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE, DESTINATIONS_VARIABLE
 from rmqcluster.errors import NotRunning, PlatformUnavailable
 from rmqcluster.operate.targets.base import ClusterTarget
 
@@ -32,6 +32,7 @@ class SshTarget(ClusterTarget):
         super().__init__()
         self.directory = directory
         self._is_stopped = False
+        self._destinations: Mapping[str, str] = {}  # by the name of each host, once one has answered
 
     @property
     def name(self) -> str:
@@ -65,7 +66,10 @@ class SshTarget(ClusterTarget):
 
         host = self._host
         arguments = [word if isinstance(word, str) else self._sent(word) for word in words]
-        argv = host.python(("-m", "rmqcluster", *arguments), {COMMAND_VARIABLE: Here.shell.prefix}, terminal=terminal)
+        # Only a destination from our own .env may get into a command that the operator pastes.
+        pairs = (f"{name}={to}" for name, to in self._destinations.items() if to in self.project.listed_hosts)
+        variables = {COMMAND_VARIABLE: Here.shell.prefix, DESTINATIONS_VARIABLE: " ".join(pairs)}
+        argv = host.python(("-m", "rmqcluster", *arguments), variables, terminal=terminal)
         code = programs.attach(argv, os.environ)
         if code == ssh.FAILED:
             raise PlatformUnavailable(f"the connection to {host.destination} was lost. Type the command again")
@@ -90,6 +94,7 @@ class SshTarget(ClusterTarget):
         fleet = self.fleet()
         for destination in sorted(self.project.listed_hosts, key=lambda host: host != self.project.redis_on):
             fleet.contact([destination])
+            self._destinations = fleet.record.hosts
             if fleet.started:
                 return fleet.hosts[next(iter(fleet.started))]
         if installed := [name for name, facts in fleet.facts.items() if facts.is_installed]:

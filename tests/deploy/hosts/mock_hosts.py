@@ -33,6 +33,8 @@ class MockHost(Systemd):
         self.units: dict[str, UnitState] = {}
         self.is_reachable = True
         self.has_redis = True
+        self.blocked_ports = ()
+        self.loopback_ports = ()
         (root / "run").mkdir(parents=True)
         self.install_rabbitmq("4.2.5")
 
@@ -65,6 +67,9 @@ class MockHost(Systemd):
     def disable(self, unit):
         assert self.path(layout.UNITS / unit).exists()
 
+    def reload(self):
+        pass
+
     def mask(self, unit):
         self.write(layout.UNITS / unit, "")
 
@@ -84,13 +89,26 @@ class MockMachine(Machine):
     def reaches(self, host, ports):
         return layout.REDIS_UNIT in self._hosts.get(host, self._systemd).units
 
+    def probe(self, ports):
+        def answer(host, port):
+            if host == "localhost":
+                return "open" if port in self._systemd.loopback_ports else "refused"
+            return "silent" if port in self._hosts[host].blocked_ports else "refused"
+
+        return {host: [answer(host, port) for port in ports[host]] for host in ports}
+
     def _settings(self, identity):
         data = self._root / identity.get("RABBITMQ_MNESIA_BASE", "/var/lib/rabbitmq/mnesia").lstrip("/")
-        settings = load({**identity, "RABBITMQ_MNESIA_BASE": str(data)}, None, role="client", hostname=self._name)
+        home = self._root / identity.get("RMQCLUSTER_BROKER_HOME", str(data.parent.relative_to(self._root))).lstrip("/")
+        paths = {"RABBITMQ_MNESIA_BASE": str(data), "RMQCLUSTER_BROKER_HOME": str(home)}
+        settings = load({**identity, **paths}, None, role="client", hostname=self._name)
         return replace(settings, rabbitmq_dir=self._systemd.rabbitmq)
 
     def _redis_server(self):
         return ["/usr/bin/redis-server", "redis"] if self._systemd.has_redis else []
+
+    def _user_id(self, user):
+        return self._root.stat().st_uid
 
     def _group_of(self, user):
         return self._root.stat().st_gid

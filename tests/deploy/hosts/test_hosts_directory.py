@@ -80,7 +80,7 @@ def test_a_mistake_in_the_settings(dotenv, capsys, line, problem):
 
 
 @pytest.mark.parametrize(
-    "command", ["app", "build", "bundle", "clean", "dev", "drill", "kill", "render", "show redis", "task list", "ui"]
+    "command", ["app", "build", "bundle", "dev", "drill", "kill", "render", "show redis", "task list", "ui"]
 )
 def test_a_command_that_is_not_built_for_hosts_says_so(dotenv, capsys, command):
     assert run(command.split()) == ExitCode.USAGE

@@ -155,7 +155,9 @@ def test_hosts_that_are_no_longer_listed_are_retired_and_lose_their_secrets(site
 
 def test_redis_moves_without_a_restart_of_any_member(site):
     site.set(REDIS_ON="mq3")
-    assert site.change().redis_plan().differences == (f"{REDIS}: moves from mq1 to mq3",)
+    move, consequence = site.change().redis_plan().differences
+    assert move == f"{REDIS}: moves from mq1 to mq3"
+    assert "ends any pause" in consequence
 
     site.deploy(REDIS)
 

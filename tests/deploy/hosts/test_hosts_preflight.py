@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from rmqcluster.deploy.hosts import layout, preflight
+from rmqcluster.deploy.hosts import firewall, layout, preflight
 from rmqcluster.deploy.hosts.facts import UnitState
 from rmqcluster.deploy.rollout.model import COOKIE
 from rmqcluster.errors import ConfigurationError
@@ -32,7 +32,7 @@ def test_the_needs_of_all_hosts_are_named_together(fresh):
         ({"CLUSTER_ID": "new"}, "mq1 belongs to a cluster with another CLUSTER_ID"),
         ({"REDIS_ON": "", "REDIS_HOST": "elsewhere"}, "it uses another Redis"),
         ({"RMQCLUSTER_PREFIX": "other"}, "it uses another Redis or prefix"),
-        ({"RABBITMQ_MNESIA_BASE": "/srv/empty"}, "its data is not in the new RABBITMQ_MNESIA_BASE"),
+        ({"RABBITMQ_MNESIA_BASE": "/srv/empty"}, "its data is neither in the former nor in the new"),
     ],
 )
 def test_an_edit_that_would_cut_a_member_off(site, edit, refusal):
@@ -102,3 +102,24 @@ def test_a_member_is_replaced_only_after_the_operator_has_forgotten_it(site):
 
     assert "rmqcluster forget -- rabbit@mq3" in next(preflight.membership_refusals(site.fleet, serving(*THREE)))
     assert list(preflight.membership_refusals(site.fleet, serving("mq1", "mq2"))) == []
+
+
+def test_a_new_member_that_could_not_join_is_refused(fresh):
+    fresh.hosts["mq1"].blocked_ports = (15679,)
+    fresh.hosts["mq3"].loopback_ports = (4369,)
+
+    redis, epmd = fresh.refusals().splitlines()
+
+    assert redis.startswith("mq1: mq2, mq3 cannot reach its TCP ports 15679. Open them")
+    assert "epmd.socket listens only on loopback" in epmd
+
+
+def test_blocked_ports_of_a_running_cluster_are_only_a_warning(site):
+    site.hosts["mq2"].blocked_ports = (25672, *range(6000, 6501))
+    wanted = site.change()._wanted
+
+    findings = firewall.findings(site.fleet, wanted)
+
+    assert not findings.refusals
+    [warning] = findings.warnings
+    assert "ports 25672, 6000 to 6500, without which streams cannot commit" in warning

@@ -107,3 +107,18 @@ def test_a_restart_keeps_everything(start: Callable[[], Connect]) -> None:
     }
     with pytest.raises(redis.AuthenticationError):
         connect().get("rabbitmq:one")
+
+
+@pytest.mark.parametrize(
+    ("damaged", "intact_bytes", "kept"),
+    [("*.incr.aof", None, ["rabbitmq:one"]), ("*.manifest", 0, []), ("*.manifest", 20, []), ("*.rdb", 20, [])],
+)
+def test_it_starts_after_a_torn_write_and_keeps_the_damaged_files(start, tmp_path, damaged, intact_bytes, kept) -> None:
+    admin = start()("admin", PASSWORDS["REDIS_ADMIN_PASS"])
+    admin.set("rabbitmq:one", 1)
+    admin.shutdown()
+    [file] = (tmp_path / "appendonlydir").glob(damaged)
+    file.write_bytes(file.read_bytes()[:intact_bytes] + bytes(4096))
+
+    assert start()("admin", PASSWORDS["REDIS_ADMIN_PASS"]).keys() == kept
+    assert (tmp_path / "appendonlydir.damaged" / file.name).read_bytes().endswith(bytes(4096))

@@ -12,7 +12,7 @@ from typing import Any
 
 from rmqcluster.base.config.table import ENABLED_PLUGINS, QUORUM_VHOSTS
 from rmqcluster.base.strict_json import parse_json
-from rmqcluster.deploy.rollout.files import file_differences, plugin_change, setting_notes
+from rmqcluster.deploy.rollout.files import REDIS_STARTS_EMPTY, file_differences, plugin_change, setting_notes
 from rmqcluster.deploy.rollout.model import PluginChange
 from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES
 from rmqcluster.deploy.rollout.tls import TlsStage
@@ -20,7 +20,7 @@ from rmqcluster.deploy.swarm.compose import by_hand, stack_file
 from rmqcluster.deploy.swarm.compose.stack_label import NOT_SET, ServiceChange, shown
 from rmqcluster.deploy.swarm.deploy import volume_edits
 from rmqcluster.deploy.swarm.deploy.up import Prepared
-from rmqcluster.deploy.swarm.facts import MEMBERS, Service
+from rmqcluster.deploy.swarm.facts import MEMBERS, REDIS_ROLE, ROLE_LABEL, Service
 from rmqcluster.deploy.swarm.project import volume_lock
 from rmqcluster.deploy.swarm.project.proxy_wiring import CONFIGURATION, LISTENER_LABEL
 from rmqcluster.deploy.swarm.project.tls_stages import PUBLIC, PUBLIC_SECRETS, STAGE_LABEL
@@ -40,6 +40,7 @@ _TLS_LISTS = ("command", "entrypoint", "secrets", "healthcheck.test")
 _TLS_ITEMS = re.compile("tls|_file=|--port")
 # The names by which `rotate` knows the secrets of TLS.
 _OF_TLS = {"tls_ca": AUTHORITY, "tls_broker_cert": CERTIFICATES, "tls_broker_key": CERTIFICATES}
+_PLACEMENT = "deploy.placement.constraints"
 PROXY_RESTARTS = "its clients are disconnected, on one host after the other, and have to reconnect"
 PROXY_REMOVED = "its clients are disconnected, and cannot reconnect until they are given the members' addresses"
 UNKNOWN = "was deployed by other means, so what differs is unknown"
@@ -85,6 +86,8 @@ def differences(
     all_lines = [UNKNOWN] if raw_changes is None else [*(f"changed by hand: {edit}" for edit in edits), *lines]
     if service.is_proxy:
         return (*dict.fromkeys(all_lines), PROXY_RESTARTS) if raw_changes != [] or edits else ()
+    if service.labels.get(ROLE_LABEL) == REDIS_ROLE and any(change.key == _PLACEMENT for change in selected):
+        all_lines.append(REDIS_STARTS_EMPTY)
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *all_lines]))
 
@@ -174,7 +177,7 @@ def _plan_lines(
         yield str(ServiceChange(key, _short_image(before), _short_image(after)))
     elif key == "ports" and (ports := _port_lines(before, after)):
         yield from ports
-    elif key == "deploy.placement.constraints":
+    elif key == _PLACEMENT:
         yield str(ServiceChange("placement", before, after))
     elif is_name and declared_key.startswith(KEY_PREFIX):
         yield f"task secret {declared_key.removeprefix(KEY_PREFIX)}: {_verb(change, 'changed')}"

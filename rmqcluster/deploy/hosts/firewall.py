@@ -1,0 +1,79 @@
+"""Finds the ports that members need of each other, and cannot reach. It opens no port itself.
+
+A closed port that refuses a connection is not blocked. So a firewall that rejects with a reset is noticed only on
+ports where something listens already.
+"""
+
+from collections.abc import Iterator, Mapping
+
+from rmqcluster.base.config import table
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel
+from rmqcluster.deploy.hosts.wanted import WantedHosts
+from rmqcluster.deploy.rollout.model import RolloutPlan
+
+DIST_PORT_OFFSET = 20000  # from the AMQP port, as RabbitMQ chooses it
+STREAM_PORTS = (6000, 6250, 6500)  # samples of the range from which each replica of a stream takes a port
+_STREAMS = "6000 to 6500, without which streams cannot commit"
+
+
+def findings(fleet: HostFleet, wanted: WantedHosts) -> RolloutPlan:
+    """Return a plan with only refusals and warnings. Only a new member that could not join is refused."""
+    reader = Reader(wanted.settings, None, lenient=True)
+    ports = {name: [*_vital_ports(reader), *_other_ports(reader, wanted.tls), *STREAM_PORTS] for name in fleet.wanted}
+    vital_ports = {name: _vital_ports(reader) for name in fleet.wanted}
+    if fleet.redis_host in ports:
+        for of_host in (ports, vital_ports):
+            of_host[fleet.redis_host].append(reader.value(table.REDIS_PORT))
+    refusals = []
+    warnings = []
+    for name, blocked in _blocked(fleet, ports):
+        stops_a_join = not fleet.facts[name].is_installed and any(port in blocked for port in vital_ports[name])
+        (refusals if stops_a_join else warnings).append(f"{name}: {_in_words(blocked, reader.value(table.EPMD_PORT))}")
+    return RolloutPlan(refusals=tuple(refusals), warnings=tuple(warnings))
+
+
+def _vital_ports(reader: Reader) -> list[int]:
+    dist_port = reader.values.get("RABBITMQ_DIST_PORT", "")
+    default = reader.value(table.NODE_PORT) + DIST_PORT_OFFSET
+    return [reader.value(table.EPMD_PORT), int(dist_port) if dist_port.isdecimal() else default]
+
+
+def _other_ports(reader: Reader, tls: TlsMode) -> list[int]:
+    rows = [table.HTTP_PORT]
+    if tls is not TlsMode.ONLY:
+        rows += [table.NODE_PORT, table.MANAGEMENT_PORT]
+    if tls is not TlsMode.OFF:
+        rows += [table.AMQPS_PORT, table.MANAGEMENT_TLS_PORT]
+    return [reader.value(row) for row in rows]
+
+
+def _blocked(fleet: HostFleet, ports: Mapping[str, list[int]]) -> Iterator[tuple[str, dict[int, list[str]]]]:
+    """Yield each host that has blocked ports, with the hosts that cannot reach each of them."""
+    listening = in_parallel(lambda name: fleet.hosts[name].call("probe", {"localhost": ports[name]}), ports)
+    answers = in_parallel(lambda name: fleet.hosts[name].call("probe", _without(ports, name)), ports)
+    for name, own_ports in ports.items():
+        blocked: dict[int, list[str]] = {}
+        for peer in _without(ports, name):
+            for port, here, there in zip(own_ports, listening[name]["localhost"], answers[peer][name], strict=True):
+                if there == "silent" or (there == "refused" and here == "open"):
+                    blocked.setdefault(port, []).append(peer)
+        if blocked:
+            yield name, blocked
+
+
+def _without(ports: Mapping[str, list[int]], name: str) -> dict[str, list[int]]:
+    return {other: of_other for other, of_other in ports.items() if other != name}
+
+
+def _in_words(blocked: Mapping[int, list[str]], epmd_port: int) -> str:
+    peers = sorted({peer for peers in blocked.values() for peer in peers})
+    ports = [str(port) for port in sorted(blocked) if port not in STREAM_PORTS]
+    ports += [_STREAMS] if any(port in blocked for port in STREAM_PORTS) else []
+    advice = "Open them in its firewall, for the members"
+    if epmd_port in blocked:
+        advice += (
+            ". If epmd.socket listens only on loopback, type there:  systemctl mask --now epmd.socket epmd.service"
+        )
+    return f"{', '.join(peers)} cannot reach its TCP ports {', '.join(ports)}. {advice}"
