@@ -12,7 +12,7 @@ import pytest
 
 from rmqcluster.errors import ExitCode
 from tests.support.common import PATIENCE_SECONDS, wait_until
-from tests.support.redeclared import OLD, assert_holds, fill
+from tests.support.redeclared import OLD, assert_holds, declare, fill
 from tests.support.systemd.files import PROJECT
 from tests.support.systemd.testbed import SUDO_USER, systemd_hosts
 from tests.support.systemd.workstation import Workstation, install
@@ -88,6 +88,21 @@ def test_the_data_moves_to_another_disk_although_up_is_killed(shop):
         "data.mount" in units for units in shop.on_members("systemctl show -p Requires -p After rmqcluster").values()
     )
     assert DATA in shop.hosts["mq1"].type("rabbitmqctl eval 'rabbit:data_dir().'")
+
+
+def test_a_stream_behind_closed_ports_is_named(shop, testbed):
+    def is_named():
+        with shop.start("status") as status:
+            output = status.stdout.read()
+        return "STUCK, nothing is confirmed: /fog blocked" in output and "6000 to 6500" in output
+
+    with only_open(testbed, [port for port in documented_ports() if ":" not in port]):
+        with channel(shop, "mq1") as on:
+            declare(on, "blocked", "stream")
+            on.connection.channel().basic_publish("", "blocked", b"waits")
+        assert "6000 to 6500, without which streams cannot commit" in shop.type("check")
+        wait_until(is_named, 2 * PATIENCE_SECONDS, "status names the stream")
+    assert len(shop.versions()) == 3
 
 
 def test_redis_starts_after_a_torn_write(shop):

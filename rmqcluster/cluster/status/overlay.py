@@ -60,6 +60,7 @@ def _symptom_and_cure(kind: FaultKind, overlay: Overlay, hosts: str) -> tuple[st
         )
     return f"packets of up to {overlay.largest_bytes:,} bytes pass, and larger ones are lost", steps(
         f"set NETWORK_MTU={overlay.fitting_mtu} in .env",
+        "detach any application from the stack's network, or Docker keeps that network as it is",
         Advice("stop the stack, since Docker cannot change a network in place. Its data stays: ", DOWN),
         Advice("start it again: ", UP),
     )

@@ -236,6 +236,16 @@ def test_a_streams_replica_that_never_finishes_its_start_is_stuck(is_moving, stu
     assert [inspected.queues[0].stuck for inspected in seen] == [set(), set(), stuck]
 
 
+def test_a_streams_replica_that_is_started_again_and_again_is_stuck():
+    history = QueueHistory()
+    starting = queue("events", kind=QueueKind.STREAM, caught_up=ALL - {C})
+    streams = [starting, replace(starting, online=ALL - {C}), starting]
+
+    seen = [history.judge(report(stream), turn * STREAM_START_SECONDS / 2) for turn, stream in enumerate(streams)]
+
+    assert seen[-1].queues[0].stuck == {C}
+
+
 def test_the_manual_has_the_same_commands():
     manual = (Path(__file__).parents[3] / "docs/repairs.md").read_text()
     assert repairs.START_REPLICAS in manual

@@ -440,7 +440,8 @@ class QueueHistory:
             down = queue.members & usable - queue.online
             stuck |= {node for node in down if lasts(LASTING_SECONDS, name, node, membership)}
             if queue.kind is QueueKind.STREAM:
-                starting = queue.online - queue.caught_up - {node for node, _ in queue.behind}
+                # One that its writer cannot reach is started again and again, and so is down in between.
+                starting = (queue.online | down) - queue.caught_up - {node for node, _ in queue.behind}
                 stuck |= {node for node in starting if lasts(STREAM_START_SECONDS, name, node, "starting")}
             stuck = {node for node in stuck if (*name, node) not in report.receiving}
             return replace(queue, stuck=frozenset(stuck), caught_up=queue.caught_up - stuck) if stuck else queue

@@ -19,7 +19,7 @@ from rmqcluster.base.steps import steps
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.queues import growth, migration, part_faults, plugin_data, temporary
-from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.helpers import helpers, served_by
 from rmqcluster.cluster.core.queues.room import Withheld, reason, remedy, size_in_words
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
@@ -33,6 +33,7 @@ BIGGEST_SHOWN = 2
 ROWS_SHOWN = 3
 # Overload looks the same as a stuck queue, which is also why the lease holder restarts no member by itself.
 UNLESS_SLOW = "rule out overload, then "
+UNLESS_BLOCKED = "rule out overload, and a firewall on the members' ports 6000 to 6500, then "
 PRUNE = Advice("to remove them: ", Command("provision --prune"))
 
 
@@ -124,9 +125,10 @@ def _stuck(report: QueueReport) -> Iterator[QueueNote]:
         if queues:
             nodes = sorted({node for queue in queues for node in _suspects(queue)})
             fix = f"restart {', then '.join(nodes)}" + (", one at a time, until it clears" if len(nodes) > 1 else "")
+            is_only_streams = all(queue.kind is QueueKind.STREAM for queue in queues)
             yield QueueNote(
                 f"{headline}: {_listed(queue.label for queue in queues)}",
-                Advice(f"{UNLESS_SLOW}{fix}: ", orderly_restart(nodes[0])),
+                Advice(f"{UNLESS_BLOCKED if is_only_streams else UNLESS_SLOW}{fix}: ", orderly_restart(nodes[0])),
                 NoteKind.STUCK,
             )
 
