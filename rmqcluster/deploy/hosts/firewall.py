@@ -26,8 +26,8 @@ def findings(fleet: HostFleet, wanted: WantedHosts) -> RolloutPlan:
     if fleet.redis_host in ports:
         for of_host in (ports, vital_ports):
             of_host[fleet.redis_host].append(reader.value(table.REDIS_PORT))
-    refusals = []
-    warnings = []
+    refusals: list[str] = []
+    warnings: list[str] = []
     for name, blocked in _blocked(fleet, ports):
         stops_a_join = not fleet.facts[name].is_installed and any(port in blocked for port in vital_ports[name])
         (refusals if stops_a_join else warnings).append(f"{name}: {_in_words(blocked, reader.value(table.EPMD_PORT))}")

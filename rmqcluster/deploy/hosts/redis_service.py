@@ -11,7 +11,7 @@ from rmqcluster.base.config import table
 from rmqcluster.cluster.store.keys import rights
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
-from rmqcluster.deploy.redis_repair import REPAIR
+from rmqcluster.deploy.hosts.redis_repair import REPAIR
 
 NAME = "Redis service"  # in a plan; no host can have this name
 USER = "rmqcluster"

@@ -1,7 +1,7 @@
 """The shell commands that let a Redis of ours start after a torn write, which it would otherwise refuse for ever.
 
 They run in its data directory. The damaged files are kept beside the repaired ones. Whatever is cut off is disposable:
-the members notice an older or empty Redis, and fill it again.
+the members notice an older or empty Redis, and fill it again. `image/redis-start.sh` has a generated copy.
 """
 
 REPAIR = """\
