@@ -21,6 +21,7 @@ VERSION_MIN = 4
 ASK_SECONDS = 15.0
 EVALUATE_SECONDS = 45.0
 STALL_SECONDS = 30.0  # how long the elections may go on without upgrading another queue
+VAIN_ROUNDS_MAX = 2  # rounds of elections in a row that upgrade no queue; one may fail because a replica lags
 POLL_SECONDS = 1.0
 NAMED_MAX = 10
 
@@ -55,7 +56,7 @@ def in_words(machines: Collection[OldMachine]) -> str:
 
 
 def upgrade(session: Session, node: str, flags: Collection[str], tell: Callable[[str], None]) -> None:
-    """Make every quorum queue ready for these flags, by electing another leader where needed.
+    """Make every quorum queue ready for these flags, by electing other leaders for as long as that helps.
 
     Raises OperationRefused if a queue stays behind, and BrokerUnavailable if the versions cannot be read.
     """
@@ -63,24 +64,33 @@ def upgrade(session: Session, node: str, flags: Collection[str], tell: Callable[
     if not behind:
         return
     tell(f"electing new leaders, so that these queues upgrade their state machines: {in_words(behind)}")
-    _evaluate(session, node, ELECT)
-    while behind:
-        earlier_count = len(behind)
-        behind = _await_fewer(session, node, earlier_count)
-        if len(behind) >= earlier_count:
-            raise OperationRefused(
-                f"stopped before the first flag: {FLAG} would destroy quorum queues that do not run machine version "
-                f"{VERSION_MIN} yet: {in_words(behind)}. A queue upgrades at an election in which all its replicas "
-                f"answer. Bring back those that `{Command('queues --problems')}` names, and then type: "
-                f"{Command('restart')}"
-            )
+    vain_rounds = 0
+    while behind and vain_rounds < VAIN_ROUNDS_MAX:
+        _evaluate(session, node, ELECT)
+        remaining = _await_upgrades(session, node, behind)
+        vain_rounds = 0 if len(remaining) < len(behind) else vain_rounds + 1
+        behind = remaining
+    if behind:
+        raise OperationRefused(
+            f"stopped before the first flag: {FLAG} would destroy quorum queues that do not run machine version "
+            f"{VERSION_MIN} yet: {in_words(behind)}. A queue upgrades at an election in which all its replicas "
+            f"answer. Bring back those that `{Command('queues --problems')}` names. To force an election, also in a "
+            f"queue with one replica, type: {Command('restart')}"
+        )
 
 
-def _await_fewer(session: Session, node: str, count: int) -> list[OldMachine]:
-    """Wait up to STALL_SECONDS until fewer than `count` queues are behind, and return those that still are."""
-    return Retry(STALL_SECONDS, POLL_SECONDS).until(
-        lambda: _evaluate(session, node, READ), lambda behind: len(behind) < count
-    )
+def _await_upgrades(session: Session, node: str, behind: list[OldMachine]) -> list[OldMachine]:
+    """Wait until no queue is behind, or none has upgraded for STALL_SECONDS. Return those that still are."""
+
+    def read_fewer_than(count: int) -> list[OldMachine]:
+        retry = Retry(STALL_SECONDS, POLL_SECONDS)
+        return retry.until(lambda: _evaluate(session, node, READ), lambda machines: len(machines) < count)
+
+    remaining = read_fewer_than(len(behind))
+    while 0 < len(remaining) < len(behind):
+        behind = remaining
+        remaining = read_fewer_than(len(behind))
+    return remaining
 
 
 def _evaluate(session: Session, node: str, expression: str) -> list[OldMachine]:

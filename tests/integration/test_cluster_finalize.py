@@ -98,30 +98,58 @@ def test_classic_mirroring_is_reported_and_the_experimental_khepri_is_left_alone
     assert "khepri_db" not in plan(cluster)["enabled"]
 
 
-def test_a_queue_with_the_machine_of_3_13_is_upgraded_before_the_flag_of_4_0(make_cluster):
-    cluster = make_cluster(3, series="3.13")
-    cluster.form()
-    arguments = {"x-queue-type": "quorum", "x-quorum-initial-group-size": 2}
+def replicas_of(cluster, queue):
+    """The numbers of the members that have a replica of this queue, and that of its leader."""
+    row = cluster.api(1, f"/api/queues/%2Ffog/{queue}?disable_stats=true")[1]
+    numbers = {cluster.name(number): number for number in cluster.numbers}
+    return {numbers[node] for node in row["members"]}, numbers[row["leader"]]
+
+
+def change_replica(cluster, command, queue, number, *, through):
+    cluster.ctl(through, command, "-p", "/fog", queue, cluster.name(number), tool="rabbitmq-queues")
+
+
+def upgrade_and_leave_two_queues_behind(cluster):
+    """`behind` ends with two replicas, and `lonely` with one. Returns the member that was upgraded last."""
     with cluster.channel(1) as channel:
-        channel.queue_declare("behind", durable=True, arguments=arguments)
-        channel.basic_publish("", "behind", b"before", PERSISTENT, mandatory=True)
-    members = cluster.api(1, "/api/queues/%2Ffog/behind?disable_stats=true")[1]["members"]
-    [last] = [number for number in cluster.numbers if cluster.name(number) not in members]
-    replica = ("-p", "/fog", "behind", cluster.name(last))
-    cluster.ctl(1, "add_member", *replica, tool="rabbitmq-queues")
-    first, second = (number for number in cluster.numbers if number != last)
+        for queue, size in (("behind", 2), ("lonely", 1)):
+            arguments = {"x-queue-type": "quorum", "x-quorum-initial-group-size": size}
+            channel.queue_declare(queue, durable=True, arguments=arguments)
+            channel.basic_publish("", queue, b"before", PERSISTENT, mandatory=True)
+    first, second = sorted(replicas_of(cluster, "behind")[0])
+    [last] = set(cluster.numbers) - {first, second}
+    for queue in ("behind", "lonely"):
+        for number in set(cluster.numbers) - replicas_of(cluster, queue)[0]:
+            change_replica(cluster, "add_member", queue, number, through=first)
     upgrade(cluster, first, "4.2")
     upgrade(cluster, second, "4.2")
     cluster.ask(first, "pause")  # A rebalance would elect another leader.
     # Ra waits for the version of the last replica, and does not look again when that replica is removed.
     cluster.terminate(last)
     cluster.exit_code(last)
-    cluster.ctl(first, "delete_member", *replica, tool="rabbitmq-queues")
+    for queue in ("behind", "lonely"):
+        change_replica(cluster, "delete_member", queue, last, through=first)
     cluster.use_series("4.2", last)
     cluster.start(last)
     cluster.await_members(seconds=3 * PATIENCE_SECONDS)
-    assert plan(cluster)["old_machines"] == [{"vhost": "/fog", "name": "behind", "version": 3}]
+    replicas, leader = replicas_of(cluster, "lonely")
+    [follower] = replicas - {leader}
+    change_replica(cluster, "delete_member", "lonely", follower, through=leader)
+    return last
 
+
+def test_a_queue_with_the_machine_of_3_13_is_upgraded_before_the_flag_of_4_0(make_cluster):
+    cluster = make_cluster(3, series="3.13")
+    cluster.form()
+    last = upgrade_and_leave_two_queues_behind(cluster)
+    assert {row["name"]: row["version"] for row in plan(cluster)["old_machines"]} == {"behind": 3, "lonely": 3}
+
+    refused = cluster.asked(1, "finalize", "--yes", "--keep-mnesia")
+    assert (refused.returncode, "yet: /fog lonely (version 3). " in refused.stderr) == (1, True), refused.stderr
+    assert "rabbitmq_4.0.0" in plan(cluster)["pending"]
+    _, home = replicas_of(cluster, "lonely")
+    cluster.ask(1, "resume")
+    upgrade(cluster, home, "4.2")  # what the advised `restart` does to each member
     cluster.ask(1, "finalize", "--yes", "--keep-mnesia")
 
     for number in cluster.numbers:
@@ -129,7 +157,8 @@ def test_a_queue_with_the_machine_of_3_13_is_upgraded_before_the_flag_of_4_0(mak
             channel.basic_publish("", "behind", b"after", PERSISTENT, mandatory=True)
     with cluster.channel(last) as channel:
         assert next(channel.consume("behind", inactivity_timeout=PATIENCE_SECONDS))[2] == b"before"
-    with cluster.channel(first) as channel:
+    with cluster.channel(home) as channel:
+        assert drain(channel, "lonely") == [b"before"]
         await_ready(channel, "behind", 4)
         # A message that was returned goes to the back of a queue with a delivery limit.
         assert drain(channel, "behind") == [b"after", b"after", b"after", b"before"]

@@ -72,8 +72,8 @@ def evaluate(server, expression):
         return outcome
     if server.plugins is None:
         raise CommandFailed("it cannot be reached")
-    if expression == machine_versions.ELECT:
-        server.old_machines = server.after_election
+    if expression == machine_versions.ELECT and server.after_elections:
+        server.old_machines = server.after_elections.pop(0)
     if expression in (machine_versions.READ, machine_versions.ELECT):
         return server.old_machines
     return server.plugins
@@ -308,7 +308,7 @@ def upgraded_from_3(broker, monkeypatch):
 
 
 def test_queues_with_an_old_machine_are_named_and_upgraded_before_the_first_flag(upgraded_from_3, run):
-    upgraded_from_3.after_election = []
+    upgraded_from_3.after_elections = [[]]
     assert "/ mail (no replica answers), / orders (version 3)" in run("finalize", "--plan")[1]
     assert upgraded_from_3.old_machines
 
@@ -316,9 +316,17 @@ def test_queues_with_an_old_machine_are_named_and_upgraded_before_the_first_flag
     assert (upgraded_from_3.old_machines, upgraded_from_3.asked) == ([], ["rabbitmq_4.0.0", *NEW])
 
 
+def test_elections_are_repeated_for_as_long_as_they_upgrade_queues(upgraded_from_3, run):
+    both = upgraded_from_3.old_machines
+    upgraded_from_3.after_elections = [both, both[:1], both[:1], []]
+
+    assert run("finalize", "--yes")[0] == 0
+    assert upgraded_from_3.asked == ["rabbitmq_4.0.0", *NEW]
+
+
 @pytest.mark.parametrize("remaining", [["/", "orders", 3], ["/", "orders", None]])
 def test_no_flag_is_enabled_while_a_queue_stays_behind(upgraded_from_3, run, remaining):
-    upgraded_from_3.after_election = [remaining]
+    upgraded_from_3.after_elections = [[remaining]]
     code, _, said = run("finalize", "--yes")
 
     assert (code, upgraded_from_3.asked) == (1, [])
