@@ -10,6 +10,8 @@ import pytest
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.workload.sampler import Sampler
+from rmqcluster.cluster.core.queues.notes import full, in_words
+from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.workload.judge import Author, Moment, judge
 from rmqcluster.cluster.workload.series import Series
 from tests.broker.replicas.streams_rig import evaluate
@@ -194,7 +196,34 @@ def test_held_dead_letters_are_named_and_arrive_after_the_remedy(scene):
     wait_until(lambda: not scene.look(), PATIENCE_SECONDS, "the warnings end")
 
 
-def test_lost_dead_letters_are_counted_and_arrive_after_the_remedy(scene):
+def test_held_dead_letters_make_a_queue_full(scene):
+    scene.declare("clogged", max_length=5, dead_letter_exchange="missing", **AT_LEAST_ONCE)
+    scene.declare("feeder", dead_letter_exchange="", dead_letter_routing_key="clogged", **AT_LEAST_ONCE)
+    scene.kill("clogged", 6)  # a quorum queue refuses publishers only once it is over its limit
+    with channel(scene.rig) as publisher, pytest.raises(pika.exceptions.NackError):
+        publisher.basic_publish("", "clogged", b"refused")
+
+    def full_notes():
+        report = scene.rig.ctl.replicas.queues()
+        return [note for note in in_words(report, 1, full(report, frozenset())) if note.kind is NoteKind.FULL]
+
+    [note] = wait_until(full_notes, PATIENCE_SECONDS, "the queue is seen to be full")
+    assert "/fog clogged (6 of 5 messages, 6 of them dead letters" in note.what
+    assert "start the consumers" not in note.do
+    scene.kill("feeder", 2)
+    scene.expect("dead_letters", {"clogged": '"missing" does not exist', "feeder": 'the queue "clogged" is full'})
+
+    scene.paste("dead_letters", "clogged")
+    wait_until(lambda: not full_notes(), PATIENCE_SECONDS, "the queue has room")
+    scene.receive("clogged", "feeder", 2)
+
+
+# The queues whose dead letters are lost at another queue, each with that queue.
+LOSING_TARGETS = {"no-queue": "missing", "to-refusing": "refusing", "to-ring": "ring", "to-away": "away"}
+
+
+def declare_routes_of_at_most_once(scene):
+    """Declare a queue for each way in which dead letters are lost, and some similar ones that lose none."""
     scene.exchange("jobs", "direct")
     scene.exchange("unbound", "headers")
     scene.exchange("chained", "fanout")
@@ -215,17 +244,17 @@ def test_lost_dead_letters_are_counted_and_arrive_after_the_remedy(scene):
     scene.declare("one-key", "classic", bound={"jobs": "good"}, dead_letter_exchange="chained")
     scene.client.queue_bind("one-key", "jobs", "bad")
     scene.declare("by-alternate", dead_letter_exchange="diverted")
-    targets = {"no-queue": "missing", "to-refusing": "refusing", "to-ring": "ring", "to-away": "away"}
-    for name, key in {**targets, "to-lenient": "lenient", "healthy": "kept", "acknowledged": "missing"}.items():
+    for name, key in {**LOSING_TARGETS, "to-lenient": "lenient", "healthy": "kept", "acknowledged": "missing"}.items():
         scene.declare(name, dead_letter_exchange="", dead_letter_routing_key=key)
     scene.declare("ping", "classic", message_ttl=1, dead_letter_exchange="", dead_letter_routing_key="pong")
     scene.declare("pong", "classic", message_ttl=1, dead_letter_exchange="", dead_letter_routing_key="ping")
     scene.declare("cycle", "classic", message_ttl=1, dead_letter_exchange="")
     scene.declare("work", "classic", dead_letter_exchange="", dead_letter_routing_key="retry")
     scene.declare("retry", "classic", message_ttl=15_000, dead_letter_exchange="", dead_letter_routing_key="work")
-    assert not scene.look(2)
 
-    for name in ("no-exchange", "no-binding", "by-alternate", "to-lenient", "healthy", "work", *targets):
+
+def send_seven_along_each_route(scene):
+    for name in ("no-exchange", "no-binding", "by-alternate", "to-lenient", "healthy", "work", *LOSING_TARGETS):
         scene.kill(name, 7)
     for name in ("ping", "cycle", "acknowledged"):
         scene.publish(name, 7)
@@ -235,6 +264,13 @@ def test_lost_dead_letters_are_counted_and_arrive_after_the_remedy(scene):
     scene.publish("poison", 7)
     for _ in range(7):
         scene.client.basic_reject(scene.client.basic_get("poison")[0].delivery_tag, requeue=True)
+
+
+def test_lost_dead_letters_are_counted_and_arrive_after_the_remedy(scene):
+    declare_routes_of_at_most_once(scene)
+    assert not scene.look(2)
+
+    send_seven_along_each_route(scene)
 
     lost = "has lost about 7 dead letters:"
     expected = {
@@ -263,7 +299,7 @@ def test_lost_dead_letters_are_counted_and_arrive_after_the_remedy(scene):
     scene.receive("cycle.dead", "cycle", 2)
     for source in ("no-exchange", "poison", "no-binding", "no-queue"):
         scene.kill(source, 2)
-        scene.receive(targets.get(source, f"{source}.dead"), source, 2)
+        scene.receive(LOSING_TARGETS.get(source, f"{source}.dead"), source, 2)
     scene.client.queue_unbind("no-binding.dead", "unbound", "#")
     scene.kill("no-binding", 2)
     wait_until(lambda: ("dead_letters", "no-binding") in scene.look(), PATIENCE_SECONDS, "at-least-once holds them")

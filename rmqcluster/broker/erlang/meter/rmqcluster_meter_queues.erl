@@ -35,7 +35,7 @@ read(Room, Before) ->
             false -> null
         end,
         ProbeFields#{ready => Ready, unacknowledged => Unacked, is_probed => is_map_key(Name, Probes),
-               disk_bytes => Bytes, is_full => is_full(Queue, Ready),
+               disk_bytes => Bytes, is_full => is_full(Queue, Ready + held_back(Name)),
                holders => largest(3, fun(#{silent_seconds := Silent, held_seconds := Age}) -> Silent + Age end,
                    maps:get(Name, Holders, []))}
     end,
@@ -67,14 +67,21 @@ leads(Queue) ->
 global_counters() ->
     try seshat:counters(rabbit_global_counters) catch error:undef -> seshat:overview(rabbit_global_counters) end.
 
-%% Tells whether a queue has no room for another message of its average size.
+%% Counts the dead letters and delayed retries that a quorum queue keeps. They count towards its limits.
+held_back(Name) ->
+    lists:sum([max(0, Total - Ready - Unacked)
+        || {_, Ready, Unacked, Total, _} <- ets:lookup(queue_coarse_metrics, Name)]).
+
+%% Tells whether a queue of this length has no room for another message of its average size.
 is_full(_, 0) -> false;
-is_full(Queue, Ready) ->
-    Ready >= limit(Queue, <<"max-length">>) orelse case limit(Queue, <<"max-length-bytes">>) of
+is_full(Queue, Length) ->
+    Length >= limit(Queue, <<"max-length">>) orelse case limit(Queue, <<"max-length-bytes">>) of
         null -> false;
         BytesMax -> true =:= attempt(fun() ->
             Statistics = ets:lookup_element(queue_metrics, amqqueue:get_name(Queue), 2),
-            proplists:get_value(message_bytes_ready, Statistics) * (Ready + 1) / Ready > BytesMax
+            Bytes = proplists:get_value(message_bytes_ready, Statistics)
+                + proplists:get_value(message_bytes_dlx, Statistics, 0),
+            Bytes * (Length + 1) / Length > BytesMax
         end)
     end.
 

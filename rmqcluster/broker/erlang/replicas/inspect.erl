@@ -127,7 +127,7 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
     %% Returns [Ready, Bytes, Limit, CollectsDeadLetters] for a queue whose leader is on Node.
     Messages = fun(Queue, Node) ->
         Name = amqqueue:get_name(Queue),
-        {Ready, _, Bytes} = maps:get({Node, Name}, Counts, {0, 0, 0}),
+        {Ready, _, _, Bytes} = maps:get({Node, Name}, Counts, {0, 0, 0, 0}),
         [Ready, Bytes, Limit(Queue), CollectsDeadLetters(Queue, Name)] end,
 
     %% Tells whether a classic queue has a synchronised mirror on a running node.
@@ -148,7 +148,8 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
 
     %% Returns a map of further fields, which is appended to the queue's row.
     NamedFields = fun(Queue, Node) ->
-        #{unacknowledged => element(2, maps:get({Node, amqqueue:get_name(Queue)}, Counts, {0, 0, 0})),
+        {_, Unacknowledged, HeldBack, _} = maps:get({Node, amqqueue:get_name(Queue)}, Counts, {0, 0, 0, 0}),
+        #{unacknowledged => Unacknowledged, held_back => HeldBack,
           auto_delete => amqqueue:is_auto_delete(Queue), mirrored => IsMirrored(Queue), ids => Ids(Queue)} end,
 
     OnPurpose = maps:from_list([{VHost, [Name || Name <- Names, is_binary(Name)]}

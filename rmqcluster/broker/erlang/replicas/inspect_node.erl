@@ -1,7 +1,8 @@
 %% Runs one round of inspect.erl on one node. Returns {Replicas, Streams, Messages, Room}:
 %% - Replicas: {Group, RaftState, IsVoter, Term, Index, IsLive} for each running Ra server. IsLive may be `unknown`.
 %% - Streams: the argument, which is the result of streams/local_replicas.erl.
-%% - Messages: {QueueName, {Ready, Unacknowledged, Bytes}} for each queue that has any, if CountsMessages is true.
+%% - Messages: {QueueName, {Ready, Unacknowledged, HeldBack, Bytes}} for each queue that has any, if CountsMessages is
+%%   true. HeldBack is the rest of its messages: dead letters and delayed retries.
 %% - Room: the free disk space and the used memory, each with its limit.
 %% In the second round Probe is true, so each replica is pinged. Leaders then maps each Raft group to the {Term, Node,
 %% Index} that its leader had in the first round.
@@ -72,7 +73,8 @@ fun(Streams, Leaders, Probe, CountsMessages) ->
 
     {[Replica(Row, At) || {Row, At} <- Positions],
      Streams,
-     [{Name, {Ready, Unacked, Bytes(Name)}} || {Name, Ready, Unacked, Total, _} <- Counts, Total > 0],
+     [{Name, {Ready, Unacked, max(0, Total - Ready - Unacked), Bytes(Name)}}
+         || {Name, Ready, Unacked, Total, _} <- Counts, Total > 0],
      [[disk, Number(fun rabbit_disk_monitor:get_disk_free/0), Number(fun rabbit_disk_monitor:get_disk_free_limit/0)],
       [memory, Number(fun vm_memory_monitor:get_process_memory/0), Number(fun vm_memory_monitor:get_memory_limit/0)]]}
 end.

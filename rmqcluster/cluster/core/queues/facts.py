@@ -103,6 +103,12 @@ class QueueFacts:
     ids: frozenset[int] = frozenset()
     is_young: bool = False  # it was declared a moment ago, and may be deleted just as soon
     incomplete: frozenset[str] = frozenset()  # members whose replica has yet to finish a large copy
+    held_back: int = 0  # the dead letters and delayed retries that a quorum queue keeps from its consumers
+
+    @property
+    def length(self) -> int:
+        """The number of messages that count towards its `limit`."""
+        return self.messages + self.held_back
 
     @property
     def label(self) -> str:

@@ -46,7 +46,7 @@ def full(report: QueueReport, before: frozenset[str]) -> frozenset[str]:
         queue.label
         for queue in report.queues
         if queue.limit is not None
-        and (queue.messages >= queue.limit or (queue.label in before and queue.messages > 0.8 * queue.limit))
+        and (queue.length >= queue.limit or (queue.label in before and queue.length > 0.8 * queue.limit))
     )
 
 
@@ -223,14 +223,8 @@ def _why_withheld(replicas: list[Withheld], noun: str) -> str:
 
 def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNote]:
     """Yield notes about full queues, deleted queues, leftovers and dead letters."""
-    full_queues = [
-        f"{queue.label} ({queue.messages:,} of {queue.limit:,} messages)"
-        for queue in _sorted(report)
-        if queue.label in refusing
-    ]
-    if full_queues:
-        advice = f"start the consumers of {_listed(sorted(refusing))}"
-        yield QueueNote(f"FULL, publishers are refused: {_listed(full_queues)}", advice, NoteKind.FULL)
+    if full_queues := [queue for queue in _sorted(report) if queue.label in refusing]:
+        yield _full_note(full_queues)
     if report.absent:
         count = _many(len(report.absent), "queue")
         yield QueueNote(f"{count} of the definitions file DELETED: {_listed(report.absent)}", kind=NoteKind.DELETED)
@@ -243,6 +237,21 @@ def _messages(report: QueueReport, refusing: frozenset[str]) -> Iterator[QueueNo
         queue_names = _listed(queue.label for queue in dead_letter_queues)
         advice = f"find out why the messages in {queue_names} were dead-lettered"
         yield QueueNote(f"{count} in {queue_names}", advice, NoteKind.DEAD_LETTERS)
+
+
+def _full_note(queues: list[QueueFacts]) -> QueueNote:
+    """Return the note about these full queues. Consumers cannot take the messages that a queue holds back."""
+    lengths = (
+        f"{queue.label} ({queue.length:,} of {queue.limit:,} messages"
+        + (f", {queue.held_back:,} of them dead letters or delayed)" if queue.held_back else ")")
+        for queue in queues
+    )
+    remedies = []
+    if waiting := [queue.label for queue in queues if queue.messages >= queue.held_back]:
+        remedies.append(f"start the consumers of {_listed(waiting)}")
+    if holding := [queue.label for queue in queues if queue.messages < queue.held_back]:
+        remedies.append(f"repair the dead letters' route, or the failing consumers, of {_listed(holding)}")
+    return QueueNote(f"FULL, publishers are refused: {_listed(lengths)}", ", and ".join(remedies), NoteKind.FULL)
 
 
 def _definitions(report: QueueReport) -> Iterator[QueueNote]:
