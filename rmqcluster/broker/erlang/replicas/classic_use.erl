@@ -12,18 +12,21 @@ fun(Queues, AllQueues) ->
             {Module, _, _} -> Module =/= rabbit_msg_store;
             false -> false end end,
     ByPid = maps:from_list([{amqqueue:get_pid(Queue), Queue} || Queue <- Queues]),
-    AttachedTo = fun(Processes) ->
-        [Pid || Process <- Processes, {monitors, Monitors} <- [process_info(Process, monitors)],
-            Pids <- [[Monitored || {process, Monitored} <- Monitors, is_map_key(Monitored, ByPid)]],
-            Pids =/= [], IsClient(Process), Pid <- Pids] end,
-    %% Each process answers only when it is scheduled, so on a busy broker many are asked at once.
+    MonitorsOf = fun(Processes) ->
+        [{Process, Monitors} || Process <- Processes,
+            {monitors, [_ | _] = Monitors} <- [process_info(Process, monitors)]] end,
+    %% Each process answers only when it is scheduled, so on a busy broker many are asked at once. The workers must not
+    %% refer to ByPid, or each would get a copy of all queues.
     InParallel = fun Split(Processes) ->
         {Batch, Rest} = try lists:split(200, Processes) catch error:badarg -> {Processes, []} end,
-        {_, Monitor} = spawn_monitor(fun() -> exit({pids, AttachedTo(Batch)}) end),
+        {_, Monitor} = spawn_monitor(fun() -> exit({monitors, MonitorsOf(Batch)}) end),
         [Monitor | case Rest of [] -> []; _ -> Split(Rest) end] end,
-    Await = fun(Monitor) -> receive {'DOWN', Monitor, _, _, Result} -> {pids, Pids} = Result, Pids end end,
+    Await = fun(Monitor) -> receive {'DOWN', Monitor, _, _, Result} -> {monitors, Rows} = Result, Rows end end,
     Candidates = [Process || Queues =/= [], Process <- processes(), not is_map_key(Process, ByPid)],
-    Attached = [map_get(Pid, ByPid) || Pid <- lists:usort(lists:flatmap(Await, InParallel(Candidates)))],
+    AttachedPids = [Pid || {Process, Monitors} <- lists:flatmap(Await, InParallel(Candidates)),
+        Pids <- [[Monitored || {process, Monitored} <- Monitors, is_map_key(Monitored, ByPid)]],
+        Pids =/= [], IsClient(Process), Pid <- Pids],
+    Attached = [map_get(Pid, ByPid) || Pid <- lists:usort(AttachedPids)],
 
     %% Nothing counts dead letters by queue. So this broker's total counts for each queue that any of them can reach.
     Counters = try seshat:counters(rabbit_global_counters) catch error:undef ->
