@@ -51,6 +51,6 @@ def management_api(session: Session, view: StoreView | None) -> list[Finding]:
         fix = Advice("if that lasts, restart the statistics; clients do not notice:  ", statistics.RESTART)
         return [Finding(ABOUT, Level.WARN, f"{problem}: `queues` shows no consumers, and the console hangs", fix)]
     if as_mapping(overview).get("disable_stats") is True:
-        effect = "`queues` shows no counts, and `messages` cannot tell how far the brokers are from their alarms"
+        effect = "`queues` shows no counts, and `messages` needs the cookie to see how near the alarms are"
         return [Finding(ABOUT, Level.WARN, f"{node} keeps no statistics: {effect}", _STATISTICS_FIX)]
     return [Finding(ABOUT, Level.OK, f"that of {node} answers")]

@@ -150,7 +150,7 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
         accesses = {vhost: stack.enter_context(vhost_access(session, vhost)) for vhost in vhosts}
         servers = [accesses[row["vhost"]].near(row.get("leader") or row.get("node")) for row in (queue, target)]
         check = partial(notes.check_return_exchange, accesses[target["vhost"]], target["vhost"])
-        room = RoomWatch(MemberRooms(accesses[queue["vhost"]].admin, notes.add))
+        room = RoomWatch(MemberRooms(accesses[queue["vhost"]].admin, notes.add, session))
         mover = stack.enter_context(Mover(*servers, check=check, room=room))
         _check_hazards(mover, queues, (queue, target), request, notes)
         if request.verb == "import":

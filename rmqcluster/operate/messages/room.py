@@ -1,25 +1,38 @@
-"""Reads from the management API how far each running member is from its memory and disk alarms."""
+"""Reads how far each running member is from its memory and disk alarms.
+
+The figures come from the management API. Where its statistics hang, lag or are off, the members are asked directly.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from rmqcluster.base.broker_statistics import read_despite_statistics, without_statistics
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
-from rmqcluster.broker.admin.statistics import read_despite_statistics, without_statistics
+from rmqcluster.broker.erlang import asking, called, function, json_answer
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
+from rmqcluster.errors import CommandFailed, ConfigurationError
+from rmqcluster.operate.broker_choice import evaluator, members_cookie
+from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.room import MemberRoom
 
 POLL_SECONDS = 0.5
 _NODES = "/api/nodes?columns=name,running,mem_limit,disk_free,disk_free_limit"
+ASK_SECONDS = 5.0
+EVALUATE_SECONDS = 20.0
+LIMITS = json_answer(called(asking(function("node/alarm_limits"), ASK_SECONDS), called(function("khepri/members"))))
 
 
 class MemberRooms:
     """Returns the figures of all running members when it is called, as a `RoomWatch` needs them.
 
-    `say` gets a note for each member that does not report them.
+    `say` gets a note for each member that does not report them. Without a `session`, only the API is asked.
     """
 
-    def __init__(self, admin: ManagementClient, say: Callable[[str], object] = lambda _: None) -> None:
+    def __init__(
+        self, admin: ManagementClient, say: Callable[[str], object] = lambda _: None, session: Session | None = None
+    ) -> None:
+        self._session = session
         self._admin = admin
         self._say = say
         # The first call waits this long, because a member that has just started has no statistics yet.
@@ -48,7 +61,21 @@ class MemberRooms:
         rows, has_statistics = read_despite_statistics(self._admin.rows, self._path)
         if not has_statistics:  # every further reading would wait for them again
             self._path = without_statistics(_NODES)
-        return [row for row in rows if row.get("running")]
+        running = [row for row in rows if row.get("running")]
+        if all("mem_limit" in row for row in running):
+            return running
+        limits = self._ask_members(running[0]["name"])
+        return [row | limits.get(row["name"], {}) for row in running]
+
+    def _ask_members(self, node: str) -> dict[str, dict[str, Any]]:
+        """Have `node` ask all members for their figures. That needs the cookie and RabbitMQ's tools."""
+        if self._session is None:
+            return {}
+        try:
+            evaluate = evaluator(self._session, members_cookie(self._session), repeatable=True)
+            return dict(evaluate(node, LIMITS, EVALUATE_SECONDS))
+        except (CommandFailed, ConfigurationError):
+            return {}
 
     def _used(self, node: str) -> float | None:
         """Return the node's memory use, measured for this request in the way that its alarm measures it, or None."""

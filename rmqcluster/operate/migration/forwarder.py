@@ -97,7 +97,7 @@ class VhostLink(threading.Thread):
             Forwarder(
                 *(self.migration.servers(vhost), access.servers, self._forwarded, self._held),
                 check=lambda queue, _, exchange: check_bindings(access, vhost, queue, exchange),
-                room=RoomWatch(MemberRooms(access.admin)),
+                room=RoomWatch(MemberRooms(access.admin, session=self._session)),
             ) as forwarder,
         ):
             while not self.stopping.wait(forwarder.step(self.migration.vhosts[vhost])):

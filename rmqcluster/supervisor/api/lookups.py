@@ -12,6 +12,7 @@ from dataclasses import asdict
 from http import HTTPStatus
 from threading import Lock, Thread
 
+from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.cluster.core import bus_peers
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.queue_problems import PATH, Problem, by_member, queues_of
@@ -21,6 +22,9 @@ from rmqcluster.supervisor.api.answers import Answer, as_json, not_now
 READ_SECONDS = 3.0  # a query's timeout, which is below the time limit of the HTTP connection that waits for it
 KEPT_SECONDS = 2.0  # how long an answer is cached
 QUEUES_SECONDS = 120.0  # the timeout for the list of queues, which is read in the background
+# The timeout for that list with its statistics, which may hang. It grows with the queues, up to QUEUES_SECONDS.
+STATISTICS_SECONDS_MIN = 10.0
+STATISTICS_SECONDS_PER_QUEUE = 0.02
 KEPT_FACTOR = 5  # That list is cached this many times as long as it took, so that an open page keeps no broker busy.
 KEPT_SECONDS_MAX = 30.0
 UPTIMES = "/api/nodes?columns=name,running,uptime"  # a path of the management API
@@ -37,7 +41,7 @@ def lookups(
         "uptimes": lambda: _uptimes(broker(UPTIMES, READ_SECONDS)),
         "tasks": _TaskCounts(scheduler).read,
     }
-    queues = _SlowLookup("queues", lambda: _queues(broker(PATH, QUEUES_SECONDS)), monotonic)
+    queues = _SlowLookup("queues", _QueueList(broker).read, monotonic)
     handlers = {f"/{name}": _Lookup(name, read, monotonic).answer for name, read in readers.items()}
     return {"/queues": queues.answer, **handlers}
 
@@ -118,6 +122,25 @@ class _SlowLookup(_Lookup):
             self._found = (self._monotonic(), answer)
         finally:
             self._asking.release()
+
+
+class _QueueList:
+    """Reads the broker's queues, without their statistics if those hang."""
+
+    def __init__(self, broker: Ask) -> None:
+        self._broker = broker
+        self._count = 0  # of the queues in the last answer
+
+    def read(self) -> dict[str, object]:
+        """Return the document of `/queues`. Raises BrokerUnavailable."""
+        answer, has_statistics = read_despite_statistics(self._ask, PATH)
+        return {**_queues(answer), "statistics_hang": not has_statistics}
+
+    def _ask(self, path: str) -> object:
+        for_statistics = max(STATISTICS_SECONDS_MIN, STATISTICS_SECONDS_PER_QUEUE * self._count)
+        answer = self._broker(path, min(for_statistics, QUEUES_SECONDS) if path == PATH else QUEUES_SECONDS)
+        self._count = len(answer) if isinstance(answer, list) else 0
+        return answer
 
 
 class _TaskCounts:

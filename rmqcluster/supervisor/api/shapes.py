@@ -82,7 +82,12 @@ HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}
 CONFIG = dict[str, str | None]
 QUEUE = {"vhost": str, "name": str, "type": str, "problem": str}
-QUEUES = {"queues": int, "members": dict[str, dict[str, int]], **{kind.value: [QUEUE] for kind in Problem}}
+QUEUES = {
+    "queues": int,
+    "statistics_hang": bool,
+    "members": dict[str, dict[str, int]],
+    **{kind.value: [QUEUE] for kind in Problem},
+}
 PEERS = [BusPeer]
 TASKS = {"tasks": dict[str, int] | None, "workers": dict[str, int] | None}
 UPTIMES = dict[str, int]

@@ -12,7 +12,7 @@ from rmqcluster.cluster.core.bus_peers import ARGUMENT
 from rmqcluster.cluster.status.queue_problems import PATH, Problem
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.supervisor.api.answers import Answer
-from rmqcluster.supervisor.api.lookups import KEPT_SECONDS, QUEUES_SECONDS, lookups, only_when_ready
+from rmqcluster.supervisor.api.lookups import KEPT_SECONDS, STATISTICS_SECONDS_MIN, lookups, only_when_ready
 from tests.support.common import PATIENCE_SECONDS
 
 ALL = ["rabbit@a", "rabbit@b", "rabbit@c"]
@@ -42,8 +42,8 @@ def test_queues_are_listed_by_problem() -> None:
     found = json.loads(count(lambda *question: asked.append(question) or ROWS)().body)
     names = {kind: [row["name"] for row in found[kind]] for kind in Problem}
 
-    assert asked == [(PATH, QUEUES_SECONDS)]
-    assert found["queues"] == 5
+    assert asked == [(PATH, STATISTICS_SECONDS_MIN)]
+    assert (found["queues"], found["statistics_hang"]) == (5, False)
     assert names == {
         "leaderless": ["lost"],
         "under_replicated": ["lost"],
@@ -112,7 +112,19 @@ def test_a_broker_that_does_not_answer_is_not_asked_again_at_once() -> None:
 
     assert {one.status for one in found} == {503}
     assert "did not answer in time: \\x1b. Ask another member" in found[0].body
-    assert len(asked) == 1
+    assert asked.count(PATH) == 1
+
+
+@pytest.mark.parametrize(("queues", "seconds_needed", "hang"), [(5, 10_000, True), (5000, 50, False)])
+def test_hung_statistics_are_left_out_and_a_long_list_gets_its_time(queues, seconds_needed, hang) -> None:
+    def ask(path: str, seconds: float) -> object:
+        if path == PATH and seconds < seconds_needed:
+            raise BrokerUnavailable("timed out")
+        return [GOOD | {"name": str(number)} for number in range(queues)]
+
+    document = json.loads(count(ask)().body)
+
+    assert (document["queues"], document["statistics_hang"]) == (queues, hang)
 
 
 def test_a_peer_is_data_from_a_stranger() -> None:

@@ -143,7 +143,8 @@ async function count() {
       list.append(row);
     }
     const summary = `${troubledQueues.size || "none"} of ${report.queues} queues, counted by this member's broker`;
-    queues.replaceChildren(list, line("p", summary));
+    const gap = report.statistics_hang ? ". Its statistics do not answer, so consumers are not checked" : "";
+    queues.replaceChildren(list, line("p", summary + gap));
     if (troubledQueues.size) countIn(5000);
   } catch (error) {
     queues.replaceChildren(line("p", error.message));
