@@ -37,6 +37,7 @@ from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.cluster.store import fields
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import default_directory
+from rmqcluster.deploy.rollout.survey import without_full_queues
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreRefused, StoreUnavailable
 from rmqcluster.operate.session import Session
 from rmqcluster.supervisor.api.document import FROM_MONITOR
@@ -64,13 +65,17 @@ def read_status(
     proxies: ProxyCount | None = None,
     tasks: TaskHealth | None = None,
     overlay: Overlay | None = None,
+    ignore_full_queues: bool = False,
 ) -> Status:
     """Read the cluster once, and return its status. A server that does not answer is reported there, not raised.
 
-    With `stack`, the health of the task services is read too, unless it is given as `tasks`. The other arguments are
-    what a Swarm manager has found out, and are passed on to the status.
+    With `stack`, the health of the task services is read too, unless it is given as `tasks`. With
+    `ignore_full_queues`, the status leaves those out. The other arguments are what a Swarm manager has found out, and
+    are passed on to the status.
     """
     sources = replace(read_sources(session), overlay=overlay or Overlay())
+    if ignore_full_queues:
+        sources = without_full_queues(sources)
     if tasks or stack:
         health = as_deployed(tasks or read_tasks(session), session.settings.scheduler, sources.store)
         sources = replace(sources, tasks=health)

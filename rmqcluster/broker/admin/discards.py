@@ -1,4 +1,4 @@
-"""Finds the waiting messages that changes of policies would discard.
+"""Finds the waiting messages that changes of policies would discard, and the queues that they would make full.
 
 `policy_effects.py` works out which limits fall. Only the queues that this concerns are then counted.
 """
@@ -9,7 +9,13 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from rmqcluster.base.text import printable
-from rmqcluster.broker.admin.policy_effects import DEAD_LETTERS, LowerLimit, PolicyChange, lower_limits_in_turn
+from rmqcluster.broker.admin.policy_effects import (
+    DEAD_LETTERS,
+    LowerLimit,
+    PolicyChange,
+    lower_limits_in_turn,
+    lower_refusing_limits,
+)
 from rmqcluster.broker.definitions.comparison import Action, RowDifference
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.policy_copies import is_policy
@@ -124,7 +130,7 @@ def of_changes(broker: Live, changes: Sequence[RowDifference], counter: QueueCou
     policies = [change for change in changes if is_policy(change.section, change.row)]
     if not policies:
         return []
-    steps = [PolicyChange(change.section, change.row, change.action is Action.REMOVE) for change in policies]
+    steps = _policy_changes(policies)
     causes = {step.name: change for step, change in zip(steps, policies, strict=True)}
     queues = [*broker.definitions["queues"], *counter.exclusive_queues]
     lowered = lower_limits_in_turn(queues, broker.definitions, steps, broker.version)
@@ -142,6 +148,22 @@ def of_changes(broker: Live, changes: Sequence[RowDifference], counter: QueueCou
     for discard in sorted(discards, key=lambda loss: (loss.messages is not None, -(loss.messages or 0), loss.queue)):
         greatest.setdefault(discard.queue, discard)
     return list(greatest.values())
+
+
+def may_fill_queues(broker: Live, changes: Sequence[RowDifference], counter: QueueCounter) -> bool:
+    """Tell whether these changes make a queue refuse publishers at a length that it has reached, or may have."""
+    queues = broker.definitions["queues"]
+    limits = lower_refusing_limits(queues, broker.definitions, _policy_changes(changes), broker.version)
+    backlogs = counter.backlogs(limits)
+    return any((backlog := backlogs[queue]) is None or backlog.limited >= limit for queue, limit in limits.items())
+
+
+def _policy_changes(changes: Iterable[RowDifference]) -> list[PolicyChange]:
+    return [
+        PolicyChange(change.section, change.row, change.action is Action.REMOVE)
+        for change in changes
+        if is_policy(change.section, change.row)
+    ]
 
 
 def check_agreed(discards: Iterable[Discard], agreed: Collection[Sequence[str]]) -> None:

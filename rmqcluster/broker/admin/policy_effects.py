@@ -162,6 +162,32 @@ def _lowered_in_turn(
         previous_pairs = new_pairs
 
 
+def lower_refusing_limits(
+    queues: Iterable[Row], present: Sections, changes: Iterable[PolicyChange], version: str
+) -> dict[tuple[str, str], int]:
+    """Map (vhost, queue) to the length at which it refuses publishers after these changes, where that is a lower one.
+
+    The arguments are those of `lower_limits_in_turn`.
+    """
+    before = _policies(present)
+    after = dict(before)
+    for change in changes:
+        after.pop(change.name, None)
+        after |= {} if change.is_removal else _policies({change.section: [change.row]})
+    lowered = {}
+    for queue, old_pairs, new_pairs, _ in _affected_between(queues, before, after, version):
+        lowest = min(_refusing_limit(queue, pair) for pair in new_pairs)
+        if lowest < max(_refusing_limit(queue, pair) for pair in old_pairs):
+            lowered[queue["vhost"], queue["name"]] = int(lowest)
+    return lowered
+
+
+def _refusing_limit(queue: Row, policies: Sequence[Row]) -> float:
+    """Return the length at which the queue refuses publishers. It is infinite if there is none."""
+    limits = _values(queue, "max-length", policies) if _refuses_publishers(queue, policies) else []
+    return min(map(_number, limits), default=math.inf)
+
+
 def other_changes(
     queues: Iterable[Row], present: Sections, imported: Sections, version: str
 ) -> Iterator[tuple[str, str, str]]:
@@ -200,9 +226,16 @@ def _affected(
     that may apply afterwards, and the names of the new or changed policies that may apply afterwards.
     """
     before = _policies(present)
-    changed = {name: policy for name, policy in _policies(imported).items() if policy != before.get(name)}
+    return _affected_between(queues, before, before | _policies(imported), version)
+
+
+def _affected_between(
+    queues: Iterable[Row], before: Mapping[PolicyName, PolicyRule], after: Mapping[PolicyName, PolicyRule], version: str
+) -> Iterator[tuple[Row, _Pairs, _Pairs, frozenset[PolicyName]]]:
+    """Yield what `_affected` does, given all policies before and after a change."""
+    changed = {name for name in before.keys() | after.keys() if before.get(name) != after.get(name)}
     old = _by_place(before)
-    new = _by_place(before | changed)
+    new = _by_place(after)
     changed_vhosts = {vhost for _, vhost, _ in changed}
     for queue in (queue for queue in queues if queue["vhost"] in changed_vhosts):
         places = [(section, queue["vhost"]) for section in _SECTIONS]
@@ -221,7 +254,7 @@ def _affected(
                 queue,
                 _pairs(possible_before.values()),
                 _pairs(possible_after.values()),
-                frozenset(changed.keys() & names),
+                frozenset(changed.intersection(names)),
             )
 
 

@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,12 +14,14 @@ from rmqcluster.cli import rollout
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
+from rmqcluster.cli.watch.reading import ManagerFacts, read_everything
 from rmqcluster.cli.watch.survey import survey_output
 from rmqcluster.deploy.demo import change, layout, rabbitmq, rotation, state, upgrade
 from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.platform import NUMBERS, DemoPlatform, WantedDemo
 from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.deploy.rollout import moves, publishing
+from rmqcluster.deploy.rollout.definitions import may_fill_queues
 from rmqcluster.deploy.rollout.loop import Rollout
 from rmqcluster.deploy.rollout.message_probe import with_messages_through
 from rmqcluster.deploy.rollout.model import Consent, RolloutPlan
@@ -102,13 +105,17 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
         undo_command = change.way_back(platform.demo)
         advice = f"\nThe demo has an unfinished change. To withdraw it, type: {undo_command}" if undo_command else ""
         raise type(error)(f"{error}{advice}") from error
-    return int(ExitCode.OK)
+    has_filled_queues = may_fill_queues(plan) and Observer(platform).survey().full_queues
+    return int(ExitCode.DEGRADED if has_filled_queues else ExitCode.OK)
 
 
 def has_only_full_queues(demo: DemoState) -> bool:
     """Tell whether full queues are all that keeps the demo from being healthy. No wait would change that."""
-    survey = Observer(_platform(demo)).survey()
-    return bool(survey.full_queues) and not survey.unsettled
+    if not Observer(_platform(demo)).survey().full_queues:
+        return False
+    session = Session(demo=True)
+    with closing(session.store):
+        return read_everything(session, ManagerFacts((), "", None), ignore_full_queues=True).exit_code == ExitCode.OK
 
 
 def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform:

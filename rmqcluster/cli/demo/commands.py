@@ -214,8 +214,9 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
         )
     with acts.exclusive(demo_path):
         existed = acts.is_there(demo_path)
+        rollout_code = int(ExitCode.OK)
         if existed:
-            demo_rollout.up(demo_path, request, options)
+            rollout_code = demo_rollout.up(demo_path, request, options)
         else:
             with waiting_for("all members", say) as progress:
                 mode = request.tls or TlsMode.OFF
@@ -230,7 +231,7 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
                     settings=request.settings,
                 )
         demo_state = state.load(demo_path)
-    code = _settled_status(demo_state)
+    code = max(rollout_code, _settled_status(demo_state))
     if not existed and not demo_rollout.send_first_messages(demo_path):
         code = code or int(ExitCode.DEGRADED)
     for paragraph in (*_addresses(demo_state), *tls.remaining(request.tls, demo_state.tls)):
@@ -289,13 +290,15 @@ def down() -> None:
 def _settled_status(demo_state: DemoState) -> int:
     """Give a running demo time to become healthy, then print its status and return that exit code.
 
-    Without the wait, the status might rest on a queue inspection from before a member's start.
+    Without the wait, the status might rest on a queue inspection from before a member's start. Full queues alone do not
+    count for the exit code.
     """
     if acts.is_running(demo_state):
         with waiting_for("an inspection of the queues", say):
             if not (watch.await_healthy(demo_state, 0) or demo_rollout.has_only_full_queues(demo_state)):
                 watch.await_healthy(demo_state, HEALTHY_SECONDS)  # if it stays unhealthy, the status says why
-    return _status(as_json=False)
+    code = _status(as_json=False)
+    return int(ExitCode.OK) if code == ExitCode.DEGRADED and demo_rollout.has_only_full_queues(demo_state) else code
 
 
 def _status(as_json: bool) -> int:

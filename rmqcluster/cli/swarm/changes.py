@@ -29,10 +29,12 @@ from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_healt
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
+from rmqcluster.deploy.rollout.definitions import may_fill_queues
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import RolloutPlan
 from rmqcluster.deploy.rollout.planner import expiry_refusals
 from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.survey import Survey
 from rmqcluster.deploy.swarm import app_image
 from rmqcluster.deploy.swarm.deploy import (
     app_definitions,
@@ -233,8 +235,7 @@ def roll_out(
                 app_definitions.apply(inside, prepared.project, definitions, say)
             with waiting_for("the old workers", say) as progress:
                 drain.await_drained(inside, progress)
-        may_become_healthy = not (survey.adopting or survey.full_queues)
-        code = _say_outcome(inside, SETTLE_SECONDS if plan.steps and may_become_healthy else 0.0)
+        code = _say_outcome(inside, plan, survey)
         _say_addresses(inside, prepared.project, survey.adopting)
         return code
 
@@ -275,12 +276,15 @@ def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
     confirm(Question(f"Put back what was rotated out ({', '.join(names)})?", refusal), RunOptions(yes=options.yes))
 
 
-def _say_outcome(inside: Inside, settle_seconds: float) -> int:
-    """Print the health report, and the reasons if the cluster is degraded. Return the exit code.
+def _say_outcome(inside: Inside, plan: RolloutPlan, survey: Survey) -> int:
+    """Print the health report after this plan, and the reasons if the cluster is degraded. Return the exit code.
 
-    The health report has no line for queues or alarms, so on its own it may not explain its exit code.
+    The health report has no line for queues or alarms, so on its own it may not explain its exit code. The rollout has
+    named any full queues, which count only if the plan may have caused them.
     """
-    code = say_health(inside, settle_seconds)
+    may_have_filled = bool(survey.full_queues) and may_fill_queues(plan)
+    settle_seconds = SETTLE_SECONDS if plan.steps and not (survey.adopting or may_have_filled) else 0.0
+    code = say_health(inside, settle_seconds, ignore_full_queues=bool(survey.full_queues) and not may_have_filled)
     if code == ExitCode.DEGRADED and (reasons := (inside.status() or {}).get("reasons")):
         say("\n".join(["", "The cluster is degraded:", *(f"  {reason}" for reason in reasons)]))
         say(to_paste("See what to do", str(STATUS)))
@@ -311,8 +315,10 @@ def restart_members(target: StackTarget, options: PlanOptions) -> int:
             if refusal := next(expiry_refusals(platform.observe()), ""):
                 raise OperationRefused(refusal)
             request_restart(platform)
-            rollout.follow(platform, Observer(platform).plan(), str(RESTART), "the brokers", yes=True)
-        return _say_outcome(inside, SETTLE_SECONDS)
+            plan = Observer(platform).plan()
+            rollout.follow(platform, plan, str(RESTART), "the brokers", yes=True)
+            survey = Observer(platform).survey()
+        return _say_outcome(inside, plan, survey)
 
 
 class _Alias(PassingCommand):

@@ -240,12 +240,14 @@ def _secrets() -> str:
     return str(target.dotenv) if is_here else ".env, where the stack was deployed"
 
 
-def say_health(here: Inside, settle_seconds: float = 0.0) -> int:
+def say_health(here: Inside, settle_seconds: float = 0.0, *, ignore_full_queues: bool = False) -> int:
     """Print the health report, and return its exit code.
 
     A degraded cluster gets `settle_seconds` to become healthy, and only the last report is printed.
     """
     with waiting_for("a healthy cluster", say) if settle_seconds else nullcontext():
-        code, text = settled_health(here, project_here().has_tasks, settle_seconds)
+        code, text = settled_health(
+            here, project_here().has_tasks, settle_seconds, ignore_full_queues=ignore_full_queues
+        )
     say(text)
     return code

@@ -76,7 +76,9 @@ def manager_options(function: Callable[..., int]) -> Callable[..., int]:
     return decorated
 
 
-def read_everything(session: Session, manager: ManagerFacts, *, without_grace: bool = False) -> Status:
+def read_everything(
+    session: Session, manager: ManagerFacts, *, without_grace: bool = False, ignore_full_queues: bool = False
+) -> Status:
     """Read the cluster's status, including the health of its tasks, services and proxies.
 
     A fault of the tasks normally counts only once it has lasted a while. With `without_grace`, it counts at once.
@@ -92,6 +94,7 @@ def read_everything(session: Session, manager: ManagerFacts, *, without_grace: b
             swarm_error=manager.swarm_error,
             proxies=manager.proxies,
             overlay=manager.overlay,
+            ignore_full_queues=ignore_full_queues,
         )
     from rmqcluster.deploy.demo import layout, proxy, state, tasks
 
@@ -104,4 +107,5 @@ def read_everything(session: Session, manager: ManagerFacts, *, without_grace: b
         stopped_services=stopped,
         has_unloaded_project=tasks.has_unloaded_project(demo),
         proxies=proxy_count,
+        ignore_full_queues=ignore_full_queues,
     )

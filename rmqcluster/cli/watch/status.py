@@ -155,12 +155,15 @@ def _health_of_stack(target: "StackTarget", watch: bool, as_json: bool, **_: obj
     hidden=True,
     help="Count a fault of the tasks at once, not only after it has lasted a while. `up` passes it.",
 )
+@click.option("--ignore-full-queues", is_flag=True, hidden=True, help="Do not count a full queue. `up` passes it.")
 @command_options(on_stack=_health_of_stack)
-def health(session: Session, watch: bool, manager: ManagerFacts, without_grace: bool, as_json: bool) -> int:
+def health(
+    session: Session, watch: bool, manager: ManagerFacts, without_grace: bool, ignore_full_queues: bool, as_json: bool
+) -> int:
     """The health report: one line per service. Verdict and exit code are those of status."""
 
     def read() -> tuple[int, Status, str]:
-        reading = read_everything(session, manager, without_grace=without_grace)
+        reading = read_everything(session, manager, without_grace=without_grace, ignore_full_queues=ignore_full_queues)
         return int(reading.exit_code), reading, database_word(reading.tasks)
 
     def document() -> tuple[int, object]:

@@ -102,6 +102,13 @@ def advice(plan: DefinitionsPlan) -> Iterator[str]:
         yield "The leftovers stay, unless you add --remove-leftovers."
 
 
+def may_fill_queues(plan: RolloutPlan) -> bool:
+    """Tell whether a full queue may be this plan's doing, as it may if the definitions are not compared yet."""
+    if plan.definitions is None or plan.not_compared:
+        return bool(plan.not_compared) or any(planned.kind is StepKind.DEFINE for planned in plan.steps)
+    return plan.definitions.may_fill_queues
+
+
 def with_correction(plan: RolloutPlan) -> RolloutPlan:
     """Return the plan as it is once the operator has agreed to correct the drift."""
     assert plan.definitions is not None
@@ -131,6 +138,8 @@ def from_json(document: Mapping[str, Any]) -> DefinitionsPlan:
     reported = {"failure": "", **document["definitions"]}  # Earlier releases lack that field.
     if "discards" not in reported:
         reported |= _uncounted(reported)
+    if "may_fill_queues" not in reported:  # then any change of a policy may
+        reported["may_fill_queues"] = bool(_uncounted(reported)["correction_discards"])
     json_values = {field.name: reported[field.name] for field in fields(DefinitionsPlan)}
     values: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value for name, value in json_values.items()

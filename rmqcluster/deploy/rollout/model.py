@@ -207,6 +207,7 @@ class DefinitionsPlan:
     discards: tuple[Mapping[str, Any], ...] = ()
     correction_discards: tuple[Mapping[str, Any], ...] = ()  # the same, for the case that the drift is corrected too
     counts_discards: bool = True  # False if an earlier release has compared them, which does not count messages
+    may_fill_queues: bool = False  # a queue may have reached a new limit, at which it refuses publishers
 
 
 class MessageOutcome(StrEnum):

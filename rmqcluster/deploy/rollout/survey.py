@@ -89,7 +89,7 @@ def survey_of(sources: Sources) -> Survey:
     queues: only their consumers can change that.
     """
     picture = picture_of(sources)
-    status = summarise(replace(_without_full_queues(sources), ignores_logins=True))
+    status = summarise(replace(without_full_queues(sources), ignores_logins=True))
     notes = picture.coordinator.notes if picture.coordinator else ()
     return Survey(
         members={member.node: _member(member, picture) for member in picture.members} | _exited(picture),
@@ -111,7 +111,8 @@ def survey_of(sources: Sources) -> Survey:
     )
 
 
-def _without_full_queues(sources: Sources) -> Sources:
+def without_full_queues(sources: Sources) -> Sources:
+    """Return the sources as they would be if no queue were full."""
     if sources.store is None:
         return sources
     announcements = {

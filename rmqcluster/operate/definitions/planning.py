@@ -14,8 +14,8 @@ from typing import Any
 from rmqcluster.base.commands import STATUS, from_member
 from rmqcluster.base.config import files
 from rmqcluster.base.text import printable
-from rmqcluster.broker.admin.discards import Discard, QueueCounter
-from rmqcluster.broker.admin.provision import Compared, compared
+from rmqcluster.broker.admin.definitions_comparison import Compared, compared
+from rmqcluster.broker.admin.discards import Discard, QueueCounter, may_fill_queues
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.definitions import applied, live, reading, rows
 from rmqcluster.broker.definitions.applied import DefinitionsSource
@@ -152,13 +152,30 @@ def discards(session: Session, examined: Examined, plan: DefinitionsPlan) -> tup
     Raises ConfigurationError, StoreUnavailable or BrokerUnavailable.
     """
     comparison = examined.compared
-    counter = QueueCounter(lambda expression: on_a_broker(session, session.store.snapshot(), expression))
+    counter = _counter(session)
 
     def discarded(*, corrects: bool) -> list[Discard]:
         changes = comparison.changes(set(agreed_keys(comparison, corrects=corrects, removes=plan.removes)))
         return comparison.discards(changes, counter)
 
     return discarded(corrects=False), discarded(corrects=True) if plan.can_correct else []
+
+
+def may_fill(session: Session, examined: Examined, plan: DefinitionsPlan) -> bool:
+    """Tell whether the plan may make a queue full, with or without a correction of the drift.
+
+    Raises ConfigurationError, StoreUnavailable or BrokerUnavailable.
+    """
+    comparison = examined.compared
+    counter = _counter(session)
+    choices = (
+        agreed_keys(comparison, corrects=corrects, removes=plan.removes) for corrects in {False, plan.can_correct}
+    )
+    return any(may_fill_queues(comparison.broker, comparison.changes(set(keys)), counter) for keys in choices)
+
+
+def _counter(session: Session) -> QueueCounter:
+    return QueueCounter(lambda expression: on_a_broker(session, session.store.snapshot(), expression))
 
 
 def on_a_broker(session: Session, view: StoreView, expression: str) -> Any:

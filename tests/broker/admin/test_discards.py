@@ -26,8 +26,8 @@ def imposed(definition, name="p", priority=0):
     return "parameters", {"vhost": "/", "component": "operator_policy", "name": name, "value": value}
 
 
-def lost(present, imported, removed=(), kind="quorum", arguments=None, backlog=FULL):
-    """For each queue that would lose messages: how many, or None if that is unknown."""
+def scene(present, imported, removed=(), kind="quorum", arguments=None, backlog=FULL):
+    """A broker with one queue, the changes of its policies, and what counts its messages."""
 
     def evaluate(expression):
         return [] if expression == discards.EXCLUSIVE_QUEUES else [backlog and backlog._asdict()]
@@ -39,7 +39,12 @@ def lost(present, imported, removed=(), kind="quorum", arguments=None, backlog=F
         for action, rows in ((Action.REMOVE, removed), (Action.CHANGE, imported))
         for section, row in rows
     )
-    return [loss.messages for loss in discards.of_changes(Live(definitions, "4.2.5"), changes, QueueCounter(evaluate))]
+    return Live(definitions, "4.2.5"), changes, QueueCounter(evaluate)
+
+
+def lost(*arguments, **options):
+    """For each queue that would lose messages: how many, or None if that is unknown."""
+    return [loss.messages for loss in discards.of_changes(*scene(*arguments, **options))]
 
 
 @pytest.mark.parametrize(
@@ -119,3 +124,24 @@ def test_many_queues_are_counted_in_batches_and_once():
     assert len(calls) == 2
     with pytest.raises(CommandFailed, match="unknown form"):
         counter.backlogs([("/", "another")])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "backlog", "expected"),
+    [
+        ({}, REFUSING, FULL, True),
+        ({}, REFUSING, None, True),
+        ({}, REFUSING, CountedMessages(messages=9, limited=9), False),
+        (SHORT, REFUSING, CountedMessages(messages=10, limited=10), True),
+        ({}, SHORT, FULL, False),
+        (REFUSING, {**REFUSING, "message-ttl": 5}, FULL, False),
+        (REFUSING, {**REFUSING, "max-length": 20}, FULL, False),
+    ],
+)
+def test_an_edit_fills_a_queue_only_with_a_lower_limit_that_refuses_publishers(old, new, backlog, expected):
+    assert discards.may_fill_queues(*scene([policy(old)], [policy(new)], backlog=backlog)) is expected
+
+
+def test_removing_a_policy_fills_a_queue_through_the_one_that_it_shadowed():
+    shield = policy(LONG, "shield", priority=1)
+    assert discards.may_fill_queues(*scene([shield, policy(REFUSING)], [], [shield]))

@@ -101,30 +101,65 @@ def first_in(demo, name):
             return None
 
 
-def test_a_member_that_starts_with_such_an_edit_withholds_it(demo):
+def fill_confirmed(demo, name, arguments):
     with demo.connection(1) as connection:
         channel = connection.channel()
         channel.confirm_delivery()
-        fill(channel, "kept", durable=True, arguments=QUORUM)
+        fill(channel, name, durable=True, arguments=arguments)
+
+
+def test_a_limit_discards_nothing_without_consent(demo):
+    fill_confirmed(demo, "orders", QUORUM)
+    write(demo, policies=[policy("orders", SHORT)])
+    loss = "queue /fog orders loses 20 of its 30 messages"
+
+    with demo.running(*UP) as (command, output):
+        command.wait()
+
+    assert (first_in(demo, "orders"), command.returncode, loss in output()) == (0, 1, True)
+
+
+def test_the_plan_of_provision_names_what_it_would_discard(demo):
+    fill_confirmed(demo, "mail", QUORUM)
+    write(demo, policies=[policy("mail", SHORT)])
+
+    plan = demo.run("--demo", "provision", "--file", str(demo.directory / "definitions.json"))
+
+    assert "queue /fog mail loses 20 of its 30 messages" in plan
+    assert ready(demo, ["mail"]) == {"mail": HELD}
+
+
+def test_a_member_that_starts_with_such_an_edit_withholds_it(demo):
+    fill_confirmed(demo, "kept", QUORUM)
     demo.run("demo", "kill", "1")
     write(demo, policies=[policy("kept", SHORT)])
 
     assert "queue /fog kept loses 20 of its 30 messages" in demo.run(*UP, code=1)
     assert "kept" in (demo.state.files_directory(demo.state.node(1)) / "definitions.json").read_text()
 
+    def is_named():
+        return "policy /fog kept (may discard messages)" in demo.run("--demo", "status")
 
-def test_an_edit_does_not_wait_for_a_full_queue(demo):
+    wait_until(is_named, PATIENCE_SECONDS, "status names the withheld policy")
+    assert ready(demo, ["kept"]) == {"kept": HELD}
+
+
+def test_a_full_queue_fails_only_the_edit_that_has_caused_it(demo):
+    fill_confirmed(demo, "roomy", QUORUM)
     with demo.connection(1) as connection:
         fill(connection.channel(), "full", durable=True, arguments={"x-max-length": 5, "x-overflow": "reject-publish"})
     wait_until(lambda: "FULL" in str(demo.json("--demo", "status")["reasons"]), 120, "the queue is known to be full")
-    write(demo, policies=[policy("unrelated", SHORT)])
 
-    said = demo.run(*UP, code=1)  # that of its closing status
+    write(demo, policies=[policy("roomy", {"max-length": HELD + 1, "overflow": "reject-publish"})])
+    assert "FULL, publishers are refused: /fog full (5 of 5 messages). See:" in demo.run(*UP)
+    demo.run("--demo", "health", code=1)
+    demo.run("--demo", "health", "--ignore-full-queues")  # what ends the `up` of a stack
 
-    assert "FULL, publishers are refused: /fog full (5 of 5 messages). See:" in said
-    assert "no progress" not in said
+    write(demo, policies=[policy("roomy", {"max-length": HELD, "overflow": "reject-publish"})])
+    assert "roomy (30 of 30 messages). See:" in demo.run(*UP, code=1)
     with demo.connection(1) as connection:
-        connection.channel().queue_delete("full")
+        for name in ("full", "roomy"):
+            connection.channel().queue_delete(name)
 
 
 @pytest.mark.timeout(900)

@@ -111,10 +111,13 @@ def unreachable_report(error: EngineUnavailable) -> tuple[int, str]:
     return int(ExitCode.UNAVAILABLE), "\n".join(["Service Health", *lines, f"why: {error}"])
 
 
-def settled_health(here: Inside, has_tasks: bool, seconds: float) -> tuple[int, str]:
+def settled_health(
+    here: Inside, has_tasks: bool, seconds: float, *, ignore_full_queues: bool = False
+) -> tuple[int, str]:
     """Repeat the health check until it is no longer degraded, for at most `seconds`, and return the last result."""
     # Without this option, a scheduler that has only just started would pass for a working one.
     options = ["--without-grace"] if seconds else []
+    options += ["--ignore-full-queues"] if ignore_full_queues else []
     retry = Retry(seconds, POLL_SECONDS)
     return retry.until(
         lambda: health_report(here, has_tasks, *options), lambda outcome: outcome[0] != ExitCode.DEGRADED

@@ -4,6 +4,7 @@
 import io
 import subprocess
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,8 @@ from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.swarm import changes as swarm_changes
 from rmqcluster.cli.swarm import group
 from rmqcluster.cluster.core.model import Marker, Stage
+from rmqcluster.deploy.rollout.model import DefinitionsPlan
+from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.swarm.deploy import health, reclaim
 from rmqcluster.deploy.swarm.engine import containers, volume_files
 from rmqcluster.deploy.swarm.images import image_facts
@@ -219,3 +222,18 @@ def test_render_shows_the_ports_of_a_larger_stack_before_it_is_scaled(running, r
 
     assert run("render", RMQCLUSTER_SIZE="5")[1].count('"published"') == ports_of_three + 2
     assert running.changes == []
+
+
+@pytest.mark.parametrize(
+    ("words", "may_fill", "code"), [(("up",), False, 0), (("up",), True, 1), (("restart", "--yes"), False, 0)]
+)
+def test_a_full_queue_fails_only_the_change_that_may_have_caused_it(running, run, monkeypatch, words, may_fill, code):
+    survey, plan = Observer.survey, Observer.plan
+    definitions = DefinitionsPlan(may_fill_queues=may_fill)
+    monkeypatch.setattr(Observer, "survey", lambda *given: replace(survey(*given), full_queues="FULL: /fog orders"))
+    monkeypatch.setattr(Observer, "plan", lambda observer: replace(plan(observer), definitions=definitions))
+    monkeypatch.setattr(health, "health_report", lambda *options: (int("--ignore-full-queues" not in options), ""))
+    monkeypatch.setattr(WholeSwarm, "status", lambda _: {"reasons": ["FULL: /fog orders"]}, raising=False)
+
+    ended, out, _ = run(*words)
+    assert (ended, "FULL: /fog orders" in out) == (code, True)
