@@ -10,8 +10,10 @@ import shlex
 import shutil
 import socket
 import subprocess
+import time
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 
 from pika.exceptions import AMQPError, NackError
 
@@ -27,10 +29,11 @@ from tests.cluster.workload.simulated_workload import MIB, MINUTE, Watched
 from tests.support import other_protocols, workload_rig
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.stream_client import StreamClient
 from tests.support.workload_rig import PASSWORD, PERSISTENT, VHOST
 
 ACCOUNT = "shop"
-PLUGINS = "[rabbitmq_management,rabbitmq_shovel,rabbitmq_mqtt,rabbitmq_stomp].\n"
+PLUGINS = "[rabbitmq_management,rabbitmq_shovel,rabbitmq_mqtt,rabbitmq_stomp,rabbitmq_stream].\n"
 SETTINGS = f"""
 raft.wal_max_size_bytes = {32 * MIB}
 mqtt.durable_queue_type = quorum
@@ -81,11 +84,24 @@ class Broker:
         self.cleanup = ExitStack()
         self.disk_limit = None
         self._socket_path = str(cluster.mnesia(1) / "evaluator")
-        cluster.ctl(1, "eval", EVALUATOR % self._socket_path)
-        self.evaluate(QUICK_TICKS)
+        self._attach()
         self._file = cluster.demo.directory / "edited.json"
         self._definitions = json.loads((cluster.demo.directory / "definitions.json").read_text())
         self._definitions["vhosts"].append({"name": VHOST})
+
+    def _attach(self):
+        self.cluster.ctl(1, "eval", EVALUATOR % self._socket_path)
+        self.evaluate(QUICK_TICKS)
+
+    def restart(self, conf="", **variables):
+        """Restarts the member with these lines in place of SETTINGS, and with these variables."""
+        self.cluster.terminate(1)
+        self.cluster.exit_code(1)
+        (self.cluster.demo.node_directory(1) / "conf.d" / "60-test.conf").write_text(conf)
+        Path(self._socket_path).unlink()
+        self.cluster.start(1, extra=variables)
+        self.cluster.await_members()
+        self._attach()
 
     # Applications
 
@@ -141,6 +157,24 @@ class Broker:
         peer = getattr(other_protocols, protocol)(port, VHOST, ACCOUNT, PASSWORD, *arguments, **options)
         self.cleanup.callback(peer.close)
         return peer
+
+    def stream_client(self, account=ACCOUNT, password=PASSWORD):
+        client = StreamClient(self.cluster.demo.node(1).plugin_ports["stream.listeners.tcp"], VHOST, account, password)
+        self.cleanup.callback(client.close)
+        return client
+
+    # Memory
+
+    def memory_used(self):
+        return int(self.evaluate("vm_memory_monitor:get_process_memory(current)"))
+
+    def limit_memory(self, limit):
+        """Raises the memory alarm with a limit that the broker is above."""
+        setting = "vm_memory_monitor:set_vm_memory_high_watermark({{absolute, {}}})"
+        self.cleanup.callback(wait_until, lambda: not self.has_alarm(), PATIENCE_SECONDS, "the alarm ends")
+        self.cleanup.callback(self.evaluate, setting.format(2000 * MIB))
+        self.evaluate(setting.format(limit))
+        wait_until(self.has_alarm, PATIENCE_SECONDS, "the memory alarm")
 
     # The disk
 
@@ -224,6 +258,37 @@ class Broker:
             self._file.write_text(json.dumps(self._definitions))
             arguments += ["--yes", "--file", str(self._file)]
         print(self.cluster.ask(1, *arguments))
+
+
+class Watcher:
+    """Judges a real sample every second, with so little patience that each warning is due within a few of them."""
+
+    def __init__(self, broker, kind, patience=0.02):
+        self._broker = broker
+        self._kind = kind
+        self._watched = Watched(step=1, author=Author("rabbit@a", ClusterKind.HOSTS, patience))
+
+    def look(self):
+        """Returns the active warnings by the name of their subject."""
+        time.sleep(self._watched.step)
+        self._watched.run(lambda _: self._broker.sample(bool), self._watched.step)
+        warnings = self._watched.report.warnings
+        return {warning.subject.name: warning for warning in warnings if warning.kind == self._kind}
+
+    def begin(self, *names):
+        """Waits until each of these has had a warning, and returns those warnings."""
+        seen = {}
+        try:
+            wait_until(
+                lambda: seen.update(self.look()) or seen.keys() >= set(names), PATIENCE_SECONDS / 3, "they begin"
+            )
+        finally:
+            for warning in seen.values():
+                print(*warning_lines(warning, PLAIN), sep="\n")
+        return seen
+
+    def end(self):
+        wait_until(lambda: not self.look(), PATIENCE_SECONDS / 3, "the warnings end")
 
 
 def close(connection):

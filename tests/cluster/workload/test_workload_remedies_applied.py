@@ -105,6 +105,21 @@ def test_a_streams_limit_ends_the_disk_alarm_for_good(broker, name, settings):
     assert policy_of(warning).items() > settings.get("policy", {}).items()
 
 
+def test_a_streams_limit_lets_a_publisher_of_the_stream_protocol_go_on(broker):
+    broker.declare("ticks", "stream", **SEGMENTS)
+    publisher = broker.stream_client()
+    for _ in range(124):
+        publisher.publish("ticks", LARGE[: MIB // 2])
+    broker.leave_room(-8 * MIB)
+
+    broker.follow(*rows_of(disk_warning(broker, "ticks")))
+
+    eventually(lambda: not broker.has_alarm(), "the alarm ends")
+    for _ in range(72):
+        publisher.publish("ticks", LARGE[: MIB // 2])
+    assert eventually(lambda: broker.free_bytes() > broker.disk_limit, "the stream is within the room")
+
+
 def test_a_streams_limit_prevents_an_alarm_that_is_forecast_and_deletes_nothing_yet(broker):
     broker.declare("journal", "stream", **SEGMENTS)
     broker.publish("journal", 22, LARGE)
