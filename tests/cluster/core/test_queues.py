@@ -233,6 +233,15 @@ def test_a_full_queue_refuses_until_a_fifth_of_it_is_free() -> None:
     )
 
 
+def test_held_dead_letters_count_towards_a_limit_and_need_no_consumer() -> None:
+    seen = report(quorum("1", messages=1, held_back=9, limit=10), quorum("2", messages=9, held_back=1, limit=10))
+
+    [note] = notes_as_sent(seen, refusing=full(seen, frozenset()))
+
+    assert "/ 1 (10 of 10 messages, 9 of them dead letters or delayed)" in note
+    assert note.endswith("consumers of / 2, and repair the dead letters' route, or the failing consumers, of / 1")
+
+
 def test_an_alarm_is_told_with_what_is_left_and_what_is_large() -> None:
     """The numbers of the node that has it, and the largest queues; nothing of both without an alarm."""
     room = {f"disk {A}": (1.8 * 2**30, 2.0 * 2**30), f"memory {A}": (5.0, 10.0), f"memory {B}": (2048.0, 1024.0)}
