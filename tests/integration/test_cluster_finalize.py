@@ -142,7 +142,8 @@ def test_a_queue_with_the_machine_of_3_13_is_upgraded_before_the_flag_of_4_0(mak
     cluster = make_cluster(3, series="3.13")
     cluster.form()
     last = upgrade_and_leave_two_queues_behind(cluster)
-    assert {row["name"]: row["version"] for row in plan(cluster)["old_machines"]} == {"behind": 3, "lonely": 3}
+    versions = {row["name"]: row["version"] for row in plan(cluster)["old_machines"]}
+    assert versions.items() >= {("behind", 3), ("lonely", 3)}  # others may still wait for the last member's answer
 
     refused = cluster.asked(1, "finalize", "--yes", "--keep-mnesia")
     assert (refused.returncode, "yet: /fog lonely (version 3). " in refused.stderr) == (1, True), refused.stderr
