@@ -73,6 +73,7 @@ nav:
       - disks.md
       - links.md
       - repairs.md
+      - lost-site.md
       - restore-volumes.md
       - lost-env.md
       - failure-cases.md

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench import (
+    backup,
     browsers,
     bus,
     client,
@@ -89,6 +90,7 @@ GROUPS = {
     "client": Group(PYTHON, "Applications", client.measure, 5, "rounds"),
     "bus": Group(PYTHON, "Instances, slices, independent brokers", bus.measure, 3, "rounds"),
     "mover": Group(CHANGES, "Moving messages", mover.measure, 200_000, "messages of 1 KiB"),
+    "backup": Group(CHANGES, "A backup with messages", backup.measure, 10, "percent of the backlog"),
     "migration": Group(CHANGES, "A migration", migration.measure, 100_000, "messages of 1 KiB"),
     "tasks": Group(PYTHON, "Tasks", tasks.measure, 3, "rounds"),
     "coroutines": Group(PYTHON, "Async tasks", coroutines.measure, 2, "rounds"),

@@ -55,7 +55,7 @@ JOBS = {
         "restart": Listing("lifecycle.changes", "Restart the members one at a time."),
         "rotate": Listing("lifecycle.changes", "Replace secrets while the cluster serves."),
         "convert": Listing("maintain.convert", "Turn classic queues into quorum queues, with their messages."),
-        "backup": Listing("maintain.backup", "Write accounts, queue definitions and tasks to a file."),
+        "backup": Listing("maintain.backup", "Write accounts, queues, tasks and messages to a file."),
         "restore": Listing("maintain.backup", "Restore a backup into the running cluster."),
         "drain": Listing(_OPERATIONS),
         "revive": Listing(_OPERATIONS),

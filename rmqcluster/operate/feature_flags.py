@@ -11,15 +11,18 @@ from dataclasses import asdict, dataclass, replace
 
 from rmqcluster.base.commands import FINALIZE, STATUS
 from rmqcluster.base.retry import Retry, changes
-from rmqcluster.broker.admin.flags_api import REPLY_SECONDS, Features, FlagsApi, StillEnabling
+from rmqcluster.broker.admin.flags_api import READ_SECONDS, REPLY_SECONDS, Features, FlagsApi, StillEnabling
+from rmqcluster.broker.definitions import large_parameters
 from rmqcluster.broker.node.khepri_move import PluginSurvey
 from rmqcluster.cluster.control import finalizing, guards
 from rmqcluster.cluster.control.request import check_free
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.records import Event
-from rmqcluster.cluster.core.versions import KHEPRI
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, StoreUnavailable
+from rmqcluster.cluster.core.versions import KHEPRI, series
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, StoreUnavailable
 from rmqcluster.operate import khepri, machine_versions
+from rmqcluster.operate.backup.batches import MESSAGE_SERIES
+from rmqcluster.operate.backup.contents import BACKUP_PARAMETER
 from rmqcluster.operate.machine_versions import OldMachine
 from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
@@ -43,6 +46,8 @@ class FlagSurvey:
     node: str = ""  # that broker's name
     plugins: PluginSurvey | None = None  # what plugins keep in Mnesia, which matters for the move to Khepri
     old_machines: list[OldMachine] | None = None  # the quorum queues that are not ready for a pending flag
+    # The Unix time of the last backup with messages, or 0 if there is none. None also if there can be none.
+    messages_backup_at: int | None = None
 
     @property
     def moves_to_khepri(self) -> bool:
@@ -51,6 +56,7 @@ class FlagSurvey:
     def as_json(self) -> dict[str, object]:
         flags = {name: getattr(self, name) for name in ("versions", "enabled", "pending", "deprecated")}
         flags["old_machines"] = None if self.old_machines is None else list(map(asdict, self.old_machines))
+        flags["messages_backup_at"] = self.messages_backup_at
         if self.plugins is None:
             return flags | {"unmigrated": None, "plugins": None}
         data = self.plugins.data
@@ -77,13 +83,23 @@ class FeatureFlags:
         return self._survey(view, keep_mnesia)
 
     def plan(self, *, keep_mnesia: bool) -> FlagSurvey:
-        """Return the survey, with the queues' machine versions and the plugins' data if those can be read."""
+        """Return the survey, with the last backup, the machine versions and the plugins' data if those can be read."""
         survey = self.survey(keep_mnesia=keep_mnesia)
+        with suppress(BrokerUnavailable, ConfigurationError):
+            survey = replace(survey, messages_backup_at=self._messages_backup_at(survey))
         with suppress(BrokerUnavailable):
             survey = self._with_old_machines(survey)
         with suppress(BrokerUnavailable):
             return replace(survey, plugins=khepri.read_plugins(self._session, survey.node))
         return survey
+
+    def _messages_backup_at(self, survey: FlagSurvey) -> int | None:
+        if any(series(version) not in MESSAGE_SERIES for version in survey.versions.values()):
+            return None
+        client = replace(self._api.administrator(survey.address), seconds=READ_SECONDS)
+        record = large_parameters.by_name(client.rows("/api/global-parameters")).get(BACKUP_PARAMETER)
+        at = record.get("messages_at") if isinstance(record, dict) else None
+        return at if isinstance(at, int) else 0
 
     def checked(self, *, keep_mnesia: bool) -> FlagSurvey:
         """Return the survey, after checking that its pending flags may be enabled now.

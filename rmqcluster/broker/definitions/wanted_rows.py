@@ -24,7 +24,10 @@ DEFAULT_TYPE = "default_queue_type"
 OPERATOR_POLICY = "operator_policy"
 CLUSTER_NAME = "cluster_name"  # the global parameter after which federation names its queues on other brokers
 # Global parameters that the cluster keeps for itself.
-_OF_THE_CLUSTER = (PARAMETER, "rmqcluster_backup", JOURNAL, "internal_cluster_id", "imported_definition_hash_value")
+_OF_THE_CLUSTER = (
+    *(PARAMETER, "rmqcluster_backup", "rmqcluster_restore", JOURNAL),
+    *("internal_cluster_id", "imported_definition_hash_value"),
+)
 # For each kind in the list "made" of the cluster's record: its section, and the field that has its name.
 _MADE = {"account": ("users", "name"), "permission": ("permissions", "user"), "queue": ("queues", "name")}
 

@@ -24,14 +24,15 @@ SMALL_VM = (
 )
 
 
-def evaluator(host: str, flags: str) -> list[str]:
+def evaluator(host: str, flags: str, fun: str = "") -> list[str]:
     """Return the command that evaluates its standard input on the node in RABBITMQ_NODENAME, and prints the value.
 
     Its VM gets its node name from that broker, so it needs no port and leaves no new name behind there. `host` is this
-    machine's name, and `flags` are the arguments that RabbitMQ's tools need for distribution over TLS.
+    machine's name, and `flags` are the arguments that RabbitMQ's tools need for distribution over TLS. If `fun` is
+    given, the VM runs that instead.
     """
     name = ["-name", f"undefined@{host}"] if "." in host else ["-sname", "undefined"]
-    program = f"{called(_EVALUATE)}."
+    program = f"{called(fun or _EVALUATE)}."
     return ["erl", *SMALL_VM, "-noshell", "-boot", "start_clean", *name, *_TICKS, *flags.split(), "-eval", program]
 
 

@@ -1,9 +1,10 @@
-"""The commands `backup` and `restore`, for the brokers' definitions and the task database.
+"""The commands `backup` and `restore`, for the brokers' definitions, the task database and messages.
 
 A backup is one file. With `--keep`, it is added to a directory of dated files.
 """
 
 import os
+import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -12,12 +13,18 @@ import click
 
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import echo_json, json_option, target_options, warn
-from rmqcluster.cli.terminal import ended_in_order, waiting_for
+from rmqcluster.cli.terminal import ended_in_order, is_terminal, waiting_for
 from rmqcluster.errors import ExitCode
-from rmqcluster.operate.backup import archive, reports, restoring, taking
+from rmqcluster.operate.backup import archive, message_reports, reports, restoring, taking
+from rmqcluster.operate.backup.batches import Omission
 from rmqcluster.operate.backup.brokers import BackupRequest
-from rmqcluster.operate.backup.restoring import DEFINITIONS, TASKS
+from rmqcluster.operate.backup.message_choice import QueueChoice
+from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
+from rmqcluster.operate.backup.message_restoring import RestoreOptions
+from rmqcluster.operate.backup.message_saving import MessageOptions
+from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS
 from rmqcluster.operate.backup.site import BackupSite, local_database, stack_database
+from rmqcluster.operate.messages.requests import Operator
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.local import LocalTarget
 from rmqcluster.operate.targets.over_ssh import SshTarget
@@ -26,6 +33,10 @@ if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
     from rmqcluster.operate.targets.stack import StackTarget
 
 FILE = click.argument("file", type=click.Path(path_type=Path))
+QUEUES = click.option(
+    "--queue", "queues", multiple=True, metavar="NAME", help="Only the messages of this queue. May be repeated."
+)
+VHOST = click.option("--vhost", metavar="NAME", help="Only the messages of this virtual host.")
 
 
 @click.command()
@@ -39,14 +50,29 @@ FILE = click.argument("file", type=click.Path(path_type=Path))
 @click.option(
     "--only", type=click.Choice([DEFINITIONS]), help="Back up only the definitions, without the task database."
 )
+@click.option("--messages", is_flag=True, help="Include the messages of quorum queues and streams.")
+@QUEUES
+@VHOST
 @json_option
 @target_options()
-def backup(target: ClusterTarget, file: Path, only: str | None, as_json: bool, keep: int | None = None) -> int:
-    """Write accounts, queue definitions and the task database to FILE. Queued messages are not included.
+def backup(
+    target: ClusterTarget,
+    file: Path,
+    only: str | None,
+    as_json: bool,
+    keep: int | None = None,
+    messages: bool = False,
+    queues: tuple[str, ...] = (),
+    vhost: str | None = None,
+) -> int:
+    """Write accounts, queue definitions and the task database to FILE, and with --messages the waiting messages.
 
     It never asks. An earlier backup is replaced or deleted only after the new one was read back.
     """
-    code = run_backup(_site(target), file, only, as_json=as_json, keep=keep)
+    choice = QueueChoice(queues, vhost)
+    if not messages and not choice.is_everything:
+        raise click.UsageError("--queue and --vhost choose messages; add --messages")
+    code = run_backup(_site(target), file, only, as_json=as_json, keep=keep, messages=choice if messages else None)
     if isinstance(target, SshTarget):
         from rmqcluster.deploy.swarm.project import gitignore
 
@@ -60,24 +86,48 @@ def backup(target: ClusterTarget, file: Path, only: str | None, as_json: bool, k
 @click.command()
 @FILE
 @click.option("--plan", is_flag=True, help="Check the file and show what would change.")
-@click.option("--only", type=click.Choice([DEFINITIONS, TASKS]), help="Restore only this part of the backup.")
+@click.option("--only", type=click.Choice([DEFINITIONS, TASKS, MESSAGES]), help="Restore only this part of the backup.")
 @click.option(
     "--skip-refused",
     is_flag=True,
     help="Skip the definitions, or single keys of them, that RabbitMQ refuses, and restore the rest.",
 )
+@QUEUES
+@VHOST
+@click.option("--into", metavar="NAME", help="Put the messages of --queue into this queue. It is declared if missing.")
+@click.option("--add", is_flag=True, help="Restore messages also to queues that have some, behind those.")
+@click.option("--start-over", is_flag=True, help="Restore all messages, instead of continuing an interrupted restore.")
 @click.option("--yes", is_flag=True, help="Overwrite without asking.")
 @json_option
 @target_options()
 def restore(
-    target: ClusterTarget, file: Path, plan: bool, only: str | None, skip_refused: bool, yes: bool, as_json: bool
+    target: ClusterTarget,
+    file: Path,
+    plan: bool,
+    only: str | None,
+    skip_refused: bool,
+    yes: bool,
+    as_json: bool,
+    queues: tuple[str, ...] = (),
+    vhost: str | None = None,
+    into: str | None = None,
+    add: bool = False,
+    start_over: bool = False,
 ) -> int:
     """Restore a backup into the running cluster. It asks before it overwrites anything.
 
     If FILE is a directory that `backup --keep` wrote, its newest backup is restored.
-    A restore may be interrupted and run again.
+    With --queue or --vhost, only messages are restored. A restore may be interrupted and run again.
     """
-    return run_restore(_site(target), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json)
+    options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over)
+    if into is not None and len(set(queues)) != 1:
+        raise click.UsageError("--into needs exactly one --queue")
+    if only in (DEFINITIONS, TASKS) and options != RestoreOptions():
+        raise click.UsageError(f"--only {only} restores no messages, so it takes none of their options")
+    only = only if options.choice.is_everything else MESSAGES
+    return run_restore(
+        _site(target), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json, options=options
+    )
 
 
 def _site(target: ClusterTarget) -> BackupSite:
@@ -86,11 +136,14 @@ def _site(target: ClusterTarget) -> BackupSite:
     def ask(verb: str, argument: Any) -> Any:
         return target.ask(BackupRequest(verb, argument))["answer"]
 
+    def ask_about_messages(verb: str, argument: Any, operator: Operator | None) -> Any:
+        return target.ask(BackupMessagesRequest(verb, argument), operator)
+
     if isinstance(target, LocalTarget):
-        return BackupSite(ask, partial(local_database, target.session))
+        return BackupSite(ask, partial(local_database, target.session), ask_about_messages)
     if isinstance(target, SshTarget):
-        return BackupSite(ask, lambda: "`up` runs no task database on hosts")
-    return BackupSite(ask, partial(stack_database, cast("StackTarget", target).inside))
+        return BackupSite(ask, lambda: "`up` runs no task database on hosts", ask_about_messages)
+    return BackupSite(ask, partial(stack_database, cast("StackTarget", target).inside), ask_about_messages)
 
 
 def _keep_from_git(target: "StackTarget", file: Path) -> None:
@@ -105,21 +158,33 @@ def _keep_from_git(target: "StackTarget", file: Path) -> None:
             warn(line)
 
 
-def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool, keep: int | None = None) -> int:
+def run_backup(
+    site: BackupSite,
+    file: Path,
+    only: str | None,
+    *,
+    as_json: bool,
+    keep: int | None = None,
+    messages: QueueChoice | None = None,
+) -> int:
     """Take a backup, print the result and any warnings, and return the exit code.
 
-    The code is DEGRADED if the backup is incomplete, its time could not be recorded, or an old one could not be
-    deleted.
+    The code is DEGRADED if the backup is incomplete, a queue could not be read, its time could not be recorded, or an
+    old one could not be deleted.
     """
-    with ended_in_order(), waiting_for("the backup", warn):
+    with ended_in_order(), waiting_for("the backup", warn) as say:
+        # Only a terminal gets the progress, since cron mails whatever is on standard error.
+        options = messages and MessageOptions(messages, say if is_terminal(sys.stderr) else lambda _: None)
         if keep is None:
-            result = taking.take(site, file, with_tasks=only is None)
+            result = taking.take(site, file, with_tasks=only is None, messages=options)
         else:
-            result = taking.take_generation(site, file, keep, with_tasks=only is None)
+            result = taking.take_generation(site, file, keep, with_tasks=only is None, messages=options)
     file = result.pruned.new.path if result.pruned else file
     echo_json(reports.taken_json(file, result)) if as_json else click.echo(reports.taken_text(file, result))
     if not result.is_complete:
         warn(f"rmqcluster: {reports.incomplete_text(file, result)}")
+    for warning in message_reports.failure_warnings(result.saved_queues or ()):
+        warn(f"rmqcluster: {warning}")
     if inexact_warning := reports.inexact_text(result):
         warn(f"rmqcluster: {inexact_warning}")
     if result.unrecorded:
@@ -127,12 +192,20 @@ def run_backup(site: BackupSite, file: Path, only: str | None, *, as_json: bool,
         warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {result.unrecorded}")
     for warning in reports.pruned_warnings(result.pruned) if result.pruned else ():
         warn(f"rmqcluster: {warning}")
-    has_failures = result.unrecorded or (result.pruned and result.pruned.undeleted)
+    has_failures = result.unrecorded or result.omits(Omission.FAILED) or (result.pruned and result.pruned.undeleted)
     return int(ExitCode.OK if result.is_complete and not has_failures else ExitCode.DEGRADED)
 
 
 def run_restore(
-    site: BackupSite, file: Path, only: str | None, *, plan: bool, yes: bool, as_json: bool, skip_refused: bool = False
+    site: BackupSite,
+    file: Path,
+    only: str | None,
+    *,
+    plan: bool,
+    yes: bool,
+    as_json: bool,
+    skip_refused: bool = False,
+    options: RestoreOptions | None = None,
 ) -> int:
     """Show what restoring `file` would change and, unless `plan` is set, restore it. Return the exit code.
 
@@ -141,10 +214,10 @@ def run_restore(
     RabbitMQ refuses or would refuse definitions, and `skip_refused` is not set, an error is raised after the output.
     """
     if is_directory := os.path.isdir(file):  # noqa: PTH112 - Path.is_dir raises if access is denied
-        file = restoring.newest_in(site, file, only)
+        file = restoring.newest_in(site, file, only, options and options.choice)
         click.echo(f"The newest backup is {file}", err=as_json)
     with ended_in_order(), archive.opened(file) as saved_backup:
-        restore_plan = restoring.plan(site, file, saved_backup, only, skip_refused=skip_refused)
+        restore_plan = restoring.plan(site, file, saved_backup, only, skip_refused=skip_refused, options=options)
         document = reports.plan_json(saved_backup, restore_plan) | ({"file": str(file)} if is_directory else {})
         if not (plan and as_json):
             click.echo(reports.plan_text(saved_backup, restore_plan), err=as_json)
@@ -171,11 +244,13 @@ def run_restore(
         result = {
             "refused": [reports.deviation_json(deviation) for deviation in refused],
             "tasks_restored": restored.has_tasks,
+            "messages_restored": restored.messages,
         }
         echo_json({"outcome": "incomplete" if error else "done", **document, **result})
     if error:
         raise error
     if not as_json:
         exceptions = ", except for what is refused or skipped above" if refused or restore_plan.skipped else ""
-        click.echo(f"done: {file} is restored{exceptions}")
+        subject = f"{restored.messages:,} messages of {file} are" if only == MESSAGES else f"{file} is"
+        click.echo(f"done: {subject} restored{exceptions}")
     return int(ExitCode.DEGRADED if restored.replicas else ExitCode.OK)

@@ -4,6 +4,7 @@ It changes nothing, apart from the note about the rollout's progress that `statu
 possible member, and the *intent* is what the platform stores about an unfinished change.
 """
 
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -54,6 +55,7 @@ class Observer:
         self.definitions = known
         self._remove_leftovers = remove_leftovers
         self._features: FeatureFacts | None = None
+        self._messages_backup_at: object = None  # as `finalize --plan` has reported it with the feature flags
         self._is_old = False  # the image is of a release that has no `survey` command
 
     def observe(self, *note: str) -> Observed:
@@ -121,6 +123,9 @@ class Observer:
             return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster", BUILD),))
         if not plan.refusals and any(credential.name == COOKIE for credential in observed.deployment.credentials):
             plan = replace(plan, refusals=self._cookie_refusals(observed))
+        if upgrade.is_hop(observed):
+            way_back = upgrade.way_back(self._messages_backup_at, time.time())
+            plan = replace(plan, afterwards=(*way_back, *plan.afterwards))
         if plugins.disabled(observed):
             in_use = self._read_finalize_plan().get("plugins")
             refusals = plugins.refusals(observed, in_use)
@@ -192,6 +197,7 @@ class Observer:
     def _read_features(self) -> FeatureFacts:
         """Ask the cluster for its feature flags, the deprecated features in use, and plugins' data in Mnesia."""
         finalize_plan = self._read_finalize_plan()
+        self._messages_backup_at = finalize_plan.get("messages_backup_at")
         lists = (finalize_plan.get(name) for name in ("enabled", "pending", "deprecated"))
         enabled, pending, deprecated = (frozenset(names) if isinstance(names, list) else None for names in lists)
         unmigrated_tables = finalize_plan.get("unmigrated")

@@ -7,10 +7,11 @@ place of one possible member.
 
 from collections.abc import Iterable, Iterator
 
-from rmqcluster.base.commands import FINALIZE, STATUS
+from rmqcluster.base.commands import FINALIZE, STATUS, Command
 from rmqcluster.cluster.core import versions
 from rmqcluster.cluster.core.queues.plugin_data import DRAIN, MANUAL
 from rmqcluster.cluster.core.versions import KHEPRI
+from rmqcluster.cluster.status.format import duration
 from rmqcluster.deploy.rollout.model import Consent, Observed, Seat
 
 STORE_CHOICE = (4, 2)  # the series whose `finalize` migrates to Khepri
@@ -149,6 +150,20 @@ def warnings(o: Observed) -> tuple[str, ...]:
     if begins(o):
         lines.append(versions.undetectable(o.deployment.version))
     return tuple(filter(None, lines))
+
+
+def way_back(messages_backup_at: object, now: float) -> tuple[str, ...]:
+    """Return what a hop's plan says about the last backup with messages, given its Unix time, or 0 if there is none.
+
+    There is nothing to say if that time is unknown, or if this RabbitMQ's messages cannot be saved.
+    """
+    if not isinstance(messages_backup_at, int):
+        return ()
+    command = Command("backup backups --messages --keep 7")
+    if not messages_backup_at:
+        return (f"No backup has the messages of all queues. To take one first, type:  {command}",)
+    age = duration(now - messages_backup_at)
+    return (f"The newest backup with messages is {age} old. To take another first, type:  {command}",)
 
 
 def afterwards(o: Observed) -> tuple[str, ...]:

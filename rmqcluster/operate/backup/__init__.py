@@ -1,4 +1,4 @@
-"""Backs up and restores the definitions and the task database, in the same way on plain hosts, the demo and Swarm.
+"""Backs up and restores the definitions, the task database and messages, in the same way on every platform.
 
-`taking.py` and `restoring.py` are the entry points. A backup holds no queued messages.
+`taking.py` and `restoring.py` are the entry points.
 """

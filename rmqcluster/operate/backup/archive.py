@@ -11,13 +11,13 @@ import json
 import os
 import stat
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, Any
-from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
+from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile, ZipInfo
 
 from rmqcluster.base.atomic import committing, sync_directory
 from rmqcluster.base.config.private_files import BACKUP_TRAILER
@@ -25,14 +25,19 @@ from rmqcluster.base.strict_json import count_values, parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
+from rmqcluster.operate.backup.batches import Batch, SavedQueue, count_messages, parse_index, read_batches
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
 
 FORMAT = 1
+# A backup with messages has a format of its own, so that an earlier release neither ignores them nor deletes it.
+MESSAGES_FORMAT = 2
 # The files in the archive.
 MANIFEST = "manifest.json"
 DEFINITIONS = "definitions.json"
 REPLICAS = "replicas.json"
 TASKS = "tasks.sql"
+MESSAGES = "messages.bin"  # see `batches.py`
+MESSAGE_INDEX = "messages.json"
 CHUNK_BYTES = 1024 * 1024
 MANIFEST_BYTES_MAX = 64 * 1024
 # These limits guard against ZIP bombs. A JSON file may expand to a fixed number of bytes and values, plus an
@@ -78,9 +83,10 @@ class Manifest:
     database: Dumped | None  # None if the backup has no task database
     internal_exchanges_included: bool = False  # also False in a backup of an earlier release, which lacks this field
     is_exact: bool = False  # see `Inventory.is_exact`
+    messages_included: bool = False
 
     def as_json(self) -> dict[str, object]:
-        return asdict(self) | {"at": self.at.isoformat(timespec="seconds"), "messages_included": False}
+        return asdict(self) | {"at": self.at.isoformat(timespec="seconds")}
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +96,35 @@ class Archive:
     manifest: Manifest
     contents: Inventory
     _zip: ZipFile
+    saved_queues: tuple[SavedQueue, ...] | None = None  # the index of its messages; None if it has none
+    checksum: str = ""
+
+    def batches(self) -> Iterator[Batch]:
+        """Yield the batches of messages. Raises CommandFailed if one cannot be read."""
+        try:
+            yield from self._batches()
+        except (OSError, *_UNREADABLE) as error:
+            raise CommandFailed(f"{MESSAGES} cannot be read from the backup: {error}") from error
+
+    def count_messages(self, skipped: int = 0) -> list[int]:
+        """Check every batch, and return each saved queue's number of messages after the first `skipped` batches.
+
+        Raises UnusableBackup.
+        """
+        try:
+            return count_messages(self._batches(), self.saved_queues or (), skipped)
+        except (OSError, *_UNREADABLE) as error:
+            raise UnusableBackup(f"the backup's messages cannot be read ({printable(str(error), 200)})") from error
+
+    def _batches(self) -> Iterator[Batch]:
+        if self._zip.getinfo(MESSAGES).compress_type != ZIP_STORED:
+            raise ValueError(f"{MESSAGES} is packed")
+        with self._zip.open(MESSAGES) as member:
+
+            def read(size: int) -> bytes:
+                return b"".join(member.read(min(CHUNK_BYTES, size - start)) for start in range(0, size, CHUNK_BYTES))
+
+            yield from read_batches(read)
 
     def dump(self) -> Iterator[bytes]:
         """Yield the SQL dump of the task database in chunks. Raises CommandFailed if it cannot be read."""
@@ -120,9 +155,9 @@ def opened(path: Path) -> Iterator[Archive]:
     """
     with _open(path) as file:
         try:
-            if _format(path, file)[1] != _digest(file):
+            if (checksum := _format(path, file)[1]) != _digest(file):
                 raise _refusal(path, "is damaged or was altered: its checksum is wrong. Use another copy")
-            backup = _parse(file)
+            backup = replace(_parse(file), checksum=checksum.decode())
         except (OSError, *_UNREADABLE) as error:
             raise _refusal(path, f"cannot be read as a backup ({printable(str(error), 200)})") from error
         yield backup
@@ -137,6 +172,8 @@ def read_back(file: IO[bytes], path: Path) -> None:
         backup = _parse(file)
         for _ in backup.dump() if backup.manifest.database else ():
             pass  # Read to the end, where zipfile checks the CRC.
+        if backup.saved_queues is not None:
+            count_messages(backup.batches(), backup.saved_queues, 0)
     except (CommandFailed, *_UNREADABLE) as error:
         raise CommandFailed(f"{path} was not written, as it could not be restored: {error}") from error
 
@@ -162,23 +199,38 @@ def previous(path: Path) -> Manifest | None:
             raise _refusal(path, problem) from error
 
 
-def write(file: IO[bytes], manifest: Manifest, contents: Inventory, dump: Callable[[Sink], None] | None) -> None:
-    """Write a backup, including its checksum, to `file`.
+def write(
+    file: IO[bytes],
+    manifest: Manifest,
+    contents: Inventory,
+    dump: Callable[[Sink], None] | None,
+    save_messages: Callable[[Sink], Sequence[SavedQueue]] | None = None,
+) -> Sequence[SavedQueue] | None:
+    """Write a backup, including its checksum, to `file`. Return the index of its messages, if it has one.
 
     `dump` is called with a function to which it passes the database's dump, chunk by chunk. It is None for a backup
-    without the task database. Raises OSError.
+    without the task database. `save_messages` does the same for the batches of messages, and returns their index.
+    Raises OSError.
     """
+    index = None
     documents = {MANIFEST: manifest.as_json(), DEFINITIONS: contents.definitions, REPLICAS: contents.queue_rows()}
     with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as zip_file:
-        zip_file.comment = b"rmqcluster backup format %d sha256 " % FORMAT + b"0" * _DIGITS
+        zip_file.comment = b"rmqcluster backup format %d sha256 " % (MESSAGES_FORMAT if save_messages else FORMAT)
+        zip_file.comment += b"0" * _DIGITS
         for name, document in documents.items():
             zip_file.writestr(name, json.dumps(document, indent=1))
         if dump is not None:
             with zip_file.open(TASKS, "w", force_zip64=True) as member:
                 dump(member.write)
+        if save_messages is not None:
+            # They are not compressed, which would be slower than reading them.
+            with zip_file.open(ZipInfo(MESSAGES, manifest.at.timetuple()[:6]), "w", force_zip64=True) as member:
+                index = save_messages(member.write)
+            zip_file.writestr(MESSAGE_INDEX, json.dumps([queue.as_json() for queue in index], indent=1))
     digest = _digest(file)
     file.seek(-_DIGITS, os.SEEK_END)
     file.write(digest)
+    return index
 
 
 @contextmanager
@@ -243,9 +295,9 @@ def _format(path: Path, file: IO[bytes]) -> tuple[int, bytes]:
     trailer = BACKUP_TRAILER.search(file.read())
     if trailer is None:
         raise _refusal(path, "is truncated, or not a backup of rmqcluster: it does not end with a checksum")
-    if int(trailer[1]) > FORMAT:
-        raise _refusal(path, f"has format {int(trailer[1])}, and this version reads up to {FORMAT}. Update rmqcluster")
-    return int(trailer[1]), trailer[2]
+    if (number := int(trailer[1])) > MESSAGES_FORMAT:
+        raise _refusal(path, f"has format {number}, and this version reads up to {MESSAGES_FORMAT}. Update rmqcluster")
+    return number, trailer[2]
 
 
 def _digest(file: IO[bytes]) -> bytes:
@@ -268,7 +320,8 @@ def _parse(file: IO[bytes]) -> Archive:
     contents = parse_contents(documents | flags)
     if manifest.database:
         next(_unpacked(zip_file, TASKS), None)
-    return Archive(manifest, contents, zip_file)
+    index = parse_index(_json(zip_file, MESSAGE_INDEX, BYTES_MAX)) if manifest.messages_included else None
+    return Archive(manifest, contents, zip_file, index)
 
 
 def _unpacked(zip_file: ZipFile, name: str) -> Iterator[bytes]:
@@ -316,6 +369,7 @@ def _manifest(zip_file: ZipFile) -> Manifest:
         database,
         has_internal_exchanges,
         document.get("is_exact") is True,
+        document.get("messages_included") is True,
     )
 
 

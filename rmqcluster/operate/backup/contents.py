@@ -15,8 +15,8 @@ from rmqcluster.broker.definitions.rows import SECTIONS as SECTIONS
 from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME
 from rmqcluster.operate.backup.exact import RING
 
-# The global parameter that records the last backup. "at" is its Unix time, and "continues" is the id of the
-# cluster whose backup was restored here.
+# The global parameter that records the last backup. "at" is its Unix time, "messages_at" that of the last one with
+# the messages of all queues, and "continues" is the id of the cluster whose backup was restored here.
 BACKUP_PARAMETER = "rmqcluster_backup"
 COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")  # for reports and retention
 # The fields of a row that hold names.

@@ -6,7 +6,7 @@ The directory has no index. Its files are its whole state, so they may be copied
 import os
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from rmqcluster.base.commands import shell_word
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.backup import archive, retention
 from rmqcluster.operate.backup.archive import UnusableBackup
+from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.retention import BackupGeneration, RetentionPlan
 
 STEM = "rmqcluster"
@@ -120,14 +121,24 @@ def prune(before: BackupDirectory, written: Path, keep: int, *, is_complete: boo
     return Pruned(new, plan, before.unreadable, undeleted)
 
 
-def newest(backups: BackupDirectory, running_id: Callable[[], str], *, of_definitions: bool, of_tasks: bool) -> Path:
+def newest(
+    backups: BackupDirectory,
+    running_id: Callable[[], str],
+    *,
+    of_definitions: bool,
+    of_tasks: bool,
+    of_messages: QueueChoice | None = None,
+) -> Path:
     """Return the path of the generation to restore.
 
     `running_id` returns the running cluster's id, and is called only if the directory has backups of several clusters.
-    `of_definitions` and `of_tasks` say which parts will be restored.
+    `of_definitions`, `of_tasks` and `of_messages` say which parts will be restored. For messages alone, only the backups
+    that have those of the chosen queues count.
 
     Raises OperationRefused, naming the candidates, if only the operator can choose.
     """
+    if of_messages is not None and not of_definitions:
+        backups = _with_messages(backups, of_messages)
     latest, *earlier = _of_one_cluster(backups, running_id)
     if backups.unreadable and backups.unreadable[0].number >= latest.number:
         raise _undecided(f"{backups.unreadable[0].problem}. The newest readable backup is {latest.path}")
@@ -136,7 +147,27 @@ def newest(backups: BackupDirectory, running_id: Callable[[], str], *, of_defini
             raise _undecided(f"the newest backup, {latest.path}, has less than {generation.path} ({', '.join(lost)})")
         if generation.at > latest.at:  # A clock was set back, or two directories were merged.
             raise _undecided(f"{latest.path} has the highest number, but {generation.path} has a later date")
+    if of_messages is not None and of_messages.is_everything:
+        previous = next((generation for generation in earlier if generation.saved_queues is not None), None)
+        if previous and not retention.covers(latest, previous):
+            raise _undecided(
+                f"the newest backup, {latest.path}, lacks messages that {previous.path} has. You can restore the first, "
+                "and then the second with --only messages"
+            )
     return latest.path
+
+
+def _with_messages(backups: BackupDirectory, choice: QueueChoice) -> BackupDirectory:
+    """Return the directory without the generations that lack the messages of a chosen queue."""
+
+    def has_messages(generation: BackupGeneration) -> bool:
+        names = {name for vhost, name in generation.saved_queues or () if choice.vhost in (None, vhost)}
+        return bool(names) and names.issuperset(choice.names)
+
+    generations = list(filter(has_messages, backups.generations))
+    if backups.generations and not generations:
+        raise _refusal(f"no backup in {backups.path} has {'' if choice.is_everything else 'these '}messages")
+    return replace(backups, generations=generations)
 
 
 def _of_one_cluster(backups: BackupDirectory, running_id: Callable[[], str]) -> list[BackupGeneration]:
@@ -162,7 +193,14 @@ def _generation(file: Path, number: int, *, is_complete: bool) -> BackupGenerati
         manifest = saved.manifest
         counts = retention.count_rows(saved.contents)
     tasks = manifest.database.tasks if manifest.database else None
-    return BackupGeneration(file, number, manifest.at, manifest.cluster_id, is_complete, counts, tasks)
+    generation = BackupGeneration(file, number, manifest.at, manifest.cluster_id, is_complete, counts, tasks)
+    if saved.saved_queues is None:
+        return generation
+    return replace(
+        generation,
+        saved_queues=frozenset(queue.key for queue in saved.saved_queues if queue.is_saved),
+        omitted_queues=frozenset(queue.key for queue in saved.saved_queues if queue.omission),
+    )
 
 
 def _undecided(reason: str) -> OperationRefused:

@@ -7,21 +7,23 @@ quote a value, such as a policy's limit.
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict
-from datetime import UTC
+from datetime import UTC, datetime
 from pathlib import Path
 
 from rmqcluster.base.commands import BUILD_UP, ToolCommand, shell_word, with_names
 from rmqcluster.base.text import printable
+from rmqcluster.cluster.status.format import duration
+from rmqcluster.operate.backup import message_reports
 from rmqcluster.operate.backup.archive import Archive
 from rmqcluster.operate.backup.consequences import Consequence, ConsequenceKind, not_saved
 from rmqcluster.operate.backup.contents import COUNTED
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica
 from rmqcluster.operate.backup.directory import Pruned
-from rmqcluster.operate.backup.restoring import TASKS, RestorePlan
+from rmqcluster.operate.backup.restoring import RestorePlan
 from rmqcluster.operate.backup.retention import BackupGeneration, losses
 from rmqcluster.operate.backup.taking import Taken
 
-NO_MESSAGES = "Queued messages are NOT in a backup."
+NO_MESSAGES = "Queued messages are NOT in a backup that is taken without --messages."
 NAMED_MAX = 6  # the most names, or notes of one kind, that the text lists
 _WHY = {
     Effect.KEEP: "as this cluster is configured",
@@ -33,6 +35,7 @@ def taken_json(file: Path, taken: Taken) -> dict[str, object]:
     """Return the JSON report of the backup that was written for `file`."""
     report = {"file": str(taken.set_aside or file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
     report |= {"not_saved": [asdict(consequence) for consequence in not_saved(taken.contents)]}
+    report |= message_reports.saved_json(taken.saved_queues) if taken.saved_queues is not None else {}
     report |= _pruned_json(taken.pruned) if taken.pruned else {}
     return report | {"definitions": _counts(taken), "lacking": [str(reference) for reference in taken.lacking]}
 
@@ -69,7 +72,7 @@ def taken_text(file: Path, taken: Taken) -> str:
             f"task database: {f'tasks {dumped.tasks}' if dumped else f'not included ({taken.no_database})'}",
             *_notes(not_saved(taken.contents)),
             *(_pruned_lines(taken.pruned) if taken.pruned else ()),
-            NO_MESSAGES,
+            *([NO_MESSAGES] if taken.saved_queues is None else message_reports.saved_lines(taken.saved_queues)),
         ]
     )
 
@@ -120,6 +123,8 @@ def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
         "database": plan.found and {"empty": plan.found.is_empty, "tasks": plan.found.tasks},
         "overwrites": plan.overwrites,
         "consequences": [asdict(consequence) for consequence in plan.consequences],
+        "age_seconds": _age_seconds(backup),
+        "messages": plan.messages and message_reports.plan_json(plan.messages),
     }
 
 
@@ -136,8 +141,9 @@ def refused_text(deviation: Deviation) -> str:
 def plan_text(backup: Archive, plan: RestorePlan) -> str:
     """Return the plan of a restore as text for the terminal."""
     manifest = backup.manifest
-    lines = [f"Backup of {manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}, RabbitMQ {manifest.rabbitmq}"]
-    if plan.only != TASKS:
+    age = duration(_age_seconds(backup))
+    lines = [f"Backup of {manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}, RabbitMQ {manifest.rabbitmq}, {age} old"]
+    if plan.has_definitions:
         lines += [*_of_brokers(plan), *_notes(plan.consequences)]
     if plan.found is not None and manifest.database is not None:
         saved_text = f"the backup's (tasks: {manifest.database.tasks})"
@@ -150,20 +156,31 @@ def plan_text(backup: Archive, plan: RestorePlan) -> str:
             )
             lines.append(f"  overwrite  the task database ({counts}) with {saved_text}. CANNOT BE UNDONE")
         lines.append("Tasks that had not ended at the time of the backup run again, even with retries = 0.")
+    if plan.messages:
+        lines += message_reports.plan_lines(plan.messages)
     if plan.is_blocked:
         exception = ", only the tasks are" if plan.found is not None else ""
         lines.append(f"Some definitions are refused. Without --skip-refused none is restored{exception}.")
-    if plan.only != TASKS and backup.contents.omits_internal_exchanges:
+    if plan.has_definitions and backup.contents.omits_internal_exchanges:
         lines.append(
             "An earlier rmqcluster wrote this file, and left out the internal exchanges, if there were any. Declare "
             "them yourself; another restore then adds their bindings."
         )
-    if plan.only != TASKS:
+    if plan.has_definitions:
         lines.append(
             "This cluster keeps its id, its provisioning, and the accounts that .env or definitions.json define, with "
             "their present passwords. No account or queue is deleted."
         )
-    return "\n".join([*lines, NO_MESSAGES])
+    if backup.saved_queues is None:
+        lines.append(NO_MESSAGES)
+    elif plan.messages is None:
+        lines += message_reports.saved_lines(backup.saved_queues)
+        lines.append("No message is restored.")
+    return "\n".join(lines)
+
+
+def _age_seconds(backup: Archive) -> int:
+    return max(0, int((datetime.now(UTC) - backup.manifest.at).total_seconds()))
 
 
 def left_text(replica: NewReplica) -> str:

@@ -1,8 +1,8 @@
-"""Plans and carries out a restore: first the definitions, then the task database, then the queues' replicas.
+"""Plans and carries out a restore: first the definitions, then the task database, the queues' replicas and the messages.
 
 What is left to do in the brokers follows from comparing backup and cluster again, so a restore that was killed is
-simply run again. The task database is not compared: each run that includes it loads it again. Throughout, `only` is the
-value of `--only`: DEFINITIONS, TASKS, or None for both.
+simply run again. The task database is not compared: each run that includes it loads it again, unless it continues
+with the messages. Throughout, `only` is the value of `--only`: DEFINITIONS, TASKS, MESSAGES, or None for all.
 """
 
 import re
@@ -18,13 +18,15 @@ from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
-from rmqcluster.operate.backup import consequences, differences, directory
+from rmqcluster.operate.backup import consequences, differences, directory, message_restoring
 from rmqcluster.operate.backup.archive import Archive, Dumped
 from rmqcluster.operate.backup.brokers import EXACT_ROWS, EXCHANGE_TYPES
 from rmqcluster.operate.backup.consequences import Consequence
-from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, Row
+from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, QueueName, Row
 from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica, deviations, missing_replicas
+from rmqcluster.operate.backup.message_choice import QueueChoice
+from rmqcluster.operate.backup.message_restoring import MessagePlan, RestoreOptions
 from rmqcluster.operate.backup.references import Reference, defined, needed
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import conversion_obstacle, record
@@ -32,10 +34,12 @@ from rmqcluster.tasks.storage.schema import revisions
 
 DEFINITIONS = "definitions"
 TASKS = "tasks"
+MESSAGES = "messages"
 SETTLE_SECONDS = 60.0  # how long imported rows may take to appear
 POLL_SECONDS = 1.0
 AGAIN = "What was restored stays; to continue, run the same command again"
 WITHOUT_TASKS = " with --only definitions, as the tasks are restored"
+THEN_MESSAGES = ", and then with --only messages"
 SKIP = "To go on without what is refused, add: --skip-refused"
 # Addresses are removed from errors, because RabbitMQ quotes a refused shovel's URI with its password.
 _ADDRESS = re.compile(r"://\S*")
@@ -56,6 +60,11 @@ class RestorePlan:
     found: DatabaseFacts | None
     skip_refused: bool = False
     consequences: Sequence[Consequence] = ()
+    messages: MessagePlan | None = None  # None if none are restored
+
+    @property
+    def has_definitions(self) -> bool:
+        return self.only in (None, DEFINITIONS)
 
     @property
     def refused(self) -> list[Deviation]:
@@ -75,7 +84,7 @@ class RestorePlan:
 
     @property
     def changes_brokers(self) -> bool:
-        return self.only != TASKS and not self.is_blocked
+        return self.has_definitions and not self.is_blocked
 
     @property
     def overwrites(self) -> bool:
@@ -88,7 +97,8 @@ class RestorePlan:
     @property
     def may_harm(self) -> bool:
         """Whether the restore has a side effect that may harm running applications."""
-        return self.changes_brokers and any(consequence.asks for consequence in self.consequences)
+        may_drop = self.messages is not None and any(target.may_drop for target in self.messages.targets)
+        return may_drop or (self.changes_brokers and any(consequence.asks for consequence in self.consequences))
 
 
 @dataclass(slots=True)
@@ -98,6 +108,8 @@ class Restored:
     has_tasks: bool = False  # the task database has been loaded
     refused: list[Deviation] = field(default_factory=list)  # by RabbitMQ, in addition to those in the plan
     replicas: list[NewReplica] = field(default_factory=list)  # not added, since only RabbitMQ's own tools can
+    messages: int = 0
+    awaits_messages: bool = False  # It includes messages, and has not come to them.
 
     @property
     def again(self) -> str:
@@ -106,20 +118,29 @@ class Restored:
         Once the database is loaded, the advice leaves it out: loading it again would drop new tasks, and run the
         unfinished ones once more.
         """
-        return AGAIN + (WITHOUT_TASKS if self.has_tasks else "")
+        return AGAIN + (WITHOUT_TASKS + THEN_MESSAGES * self.awaits_messages if self.has_tasks else "")
 
 
-def newest_in(site: BackupSite, path: Path, only: str | None) -> Path:
+def newest_in(site: BackupSite, path: Path, only: str | None, choice: QueueChoice | None = None) -> Path:
     """Return the backup to restore from the directory `path`. Raises OperationRefused if the choice is not clear."""
     return directory.newest(
         directory.read(path),
         lambda: site.contents().cluster_id,
-        of_definitions=only != TASKS,
-        of_tasks=only != DEFINITIONS,
+        of_definitions=only in (None, DEFINITIONS),
+        of_tasks=only in (None, TASKS),
+        of_messages=(choice or QueueChoice()) if only in (None, MESSAGES) else None,
     )
 
 
-def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, skip_refused: bool = False) -> RestorePlan:
+def plan(
+    site: BackupSite,
+    file: Path,
+    backup: Archive,
+    only: str | None,
+    *,
+    skip_refused: bool = False,
+    options: RestoreOptions | None = None,
+) -> RestorePlan:
     """Plan the restore of `backup`, which was read from `file`. This changes nothing.
 
     Raises an error for any failure that can be foreseen, except for refused definitions, which the plan lists.
@@ -130,15 +151,25 @@ def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, ski
     dumped = backup.manifest.database
     if only == TASKS and dumped is None:
         raise _refusal(f"{file} has no task database")
-    if only != TASKS:
+    messages = None
+    if only == MESSAGES:
+        if backup.saved_queues is None:
+            raise _refusal(f"{file} has no messages. A backup gets them with --messages")
+        messages = _of_messages(site, backup, site.contents(), options, None)
+    elif only != TASKS:
         running = site.contents(EXACT_ROWS, EXCHANGE_TYPES)
         differing, side_effects = _of_brokers(site, backup.contents, running)
         replicas = missing_replicas(backup.contents, running)
         _check_members(
             running, {deviation.section for deviation in differing if deviation.effect in WRITTEN}, grows=bool(replicas)
         )
-    if only == DEFINITIONS or dumped is None:
-        return RestorePlan(only, differing, replicas, None, None, skip_refused, side_effects)
+        if only is None and any(queue.messages for queue in backup.saved_queues or ()):
+            coming = _queues_in([deviation for deviation in differing if deviation.effect in WRITTEN])
+            messages = _of_messages(site, backup, running, options, coming)
+            if messages.position is not None and _has_tasks_of(running, backup):
+                dumped = None  # Loading them again would drop the tasks that were submitted since.
+    if only in (DEFINITIONS, MESSAGES) or dumped is None:
+        return RestorePlan(only, differing, replicas, None, None, skip_refused, side_effects, messages)
     database = site.database()
     if isinstance(database, str):
         refusal_note = next(
@@ -150,7 +181,30 @@ def plan(site: BackupSite, file: Path, backup: Archive, only: str | None, *, ski
         )
     facts = database.facts()
     _check_database(file, dumped, facts)
-    return RestorePlan(only, differing, replicas, database, facts, skip_refused, side_effects)
+    return RestorePlan(only, differing, replicas, database, facts, skip_refused, side_effects, messages)
+
+
+def _of_messages(
+    site: BackupSite, backup: Archive, running: Inventory, options: RestoreOptions | None, coming: set[QueueName] | None
+) -> MessagePlan:
+    """Plan the restore of the messages. See `message_restoring.plan`."""
+    if running.parameter(JOURNAL):
+        raise _refusal(conversion_obstacle())
+    try:
+        survey = site.survey(running.version)
+    except (ConfigurationError, OperationRefused) as error:
+        error.args = (f"{error}. To restore no messages, add: --only definitions",)
+        raise
+    return message_restoring.plan(backup, running, survey, options or RestoreOptions(), coming)
+
+
+def _queues_in(rows: Sequence[Deviation]) -> set[QueueName]:
+    return {(deviation.row["vhost"], deviation.row["name"]) for deviation in rows if deviation.section == "queues"}
+
+
+def _has_tasks_of(running: Inventory, backup: Archive) -> bool:
+    """Tell whether an unfinished restore has loaded this backup's tasks."""
+    return running.parameter(BACKUP_PARAMETER).get("tasks_of") == int(backup.manifest.at.timestamp())
 
 
 def _of_brokers(site: BackupSite, saved: Inventory, running: Inventory) -> tuple[list[Deviation], list[Consequence]]:
@@ -177,7 +231,7 @@ def carry_out(site: BackupSite, backup: Archive, agreed: RestorePlan, say: Calla
 
     The tasks are restored even if RabbitMQ refuses definitions. `unfinished` tells whether the result is a failure.
     """
-    restored = Restored()
+    restored = Restored(awaits_messages=agreed.messages is not None)
     manifest = backup.manifest
     try:
         if agreed.changes_brokers:
@@ -194,11 +248,26 @@ def carry_out(site: BackupSite, backup: Archive, agreed: RestorePlan, say: Calla
             record(site, {**site.contents().parameter(BACKUP_PARAMETER), "tasks_of": int(manifest.at.timestamp())})
         if agreed.changes_brokers:
             restored.replicas = _add_replicas(site, backup.contents, say)
-            if unfinished(agreed, restored) is None:
-                _continue_backups(site, backup, agreed.only)
     except (BrokerUnavailable, CommandFailed) as error:
         raise type(error)(f"{error}. {restored.again}") from error
+    if unfinished(agreed, restored) is not None:
+        return restored
+    try:
+        if agreed.messages:
+            refused = _queues_in(restored.refused)
+            restored.messages = message_restoring.carry_out(site, backup, agreed.messages, refused, say)
+        if _is_whole(backup, agreed):
+            _continue_backups(site, backup, agreed.only)
+    except (BrokerUnavailable, CommandFailed) as error:
+        raise type(error)(f"{error}. {AGAIN if agreed.messages else restored.again}") from error
     return restored
+
+
+def _is_whole(backup: Archive, agreed: RestorePlan) -> bool:
+    """Tell whether this restore leaves nothing of the backup to be restored into the brokers."""
+    if any(queue.messages for queue in backup.saved_queues or ()):
+        return agreed.messages is not None and agreed.messages.options.choice.is_everything
+    return agreed.changes_brokers
 
 
 def unfinished(agreed: RestorePlan, done: Restored) -> RmqclusterError | None:
@@ -278,11 +347,13 @@ def _continue_backups(site: BackupSite, backup: Archive, only: str | None) -> No
     Its own backups may then replace that file, and that file counts as its last backup unless it has a newer one.
     """
     manifest = backup.manifest
-    backup_record = site.contents().parameter(BACKUP_PARAMETER)
-    if only is None or manifest.database is None or backup_record.get("tasks_of") == int(manifest.at.timestamp()):
+    running = site.contents()
+    backup_record = running.parameter(BACKUP_PARAMETER)
+    if only is None or manifest.database is None or _has_tasks_of(running, backup):
         last_backup_at = backup_record.get("at")
         at = max(int(manifest.at.timestamp()), last_backup_at if isinstance(last_backup_at, int) else 0)
-        record(site, {"at": at, "continues": manifest.cluster_id})
+        kept = {name: value for name, value in backup_record.items() if name == "messages_at"}
+        record(site, {**kept, "at": at, "continues": manifest.cluster_id})
 
 
 def _check_members(running: Inventory, sections: set[str], *, grows: bool) -> None:

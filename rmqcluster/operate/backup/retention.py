@@ -2,7 +2,8 @@
 
 A generation is deleted once `keep` later ones of the same cluster, among them the new one, can each take its place.
 That means that they have not lost much of what it has (see `losses`). So the backups of a cluster that was emptied
-replace each other, but not those from before the loss.
+replace each other, but not those from before the loss. The place of a backup with messages can be taken only by one that
+has the messages of the same queues.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,7 +15,7 @@ from typing import NamedTuple
 
 from rmqcluster.broker.definitions import rows, wanted_rows
 from rmqcluster.broker.definitions.desired import PARAMETER
-from rmqcluster.operate.backup.contents import COUNTED, Inventory, Row
+from rmqcluster.operate.backup.contents import COUNTED, Inventory, QueueName, Row
 from rmqcluster.tasks.storage.schema import LANDMARK
 
 
@@ -38,6 +39,8 @@ class BackupGeneration:
     is_complete: bool
     counts: Mapping[str, RowCount]  # by section
     tasks: int | None  # their number; None without a task database
+    saved_queues: frozenset[QueueName] | None = None  # those whose messages it has; None if it has no messages
+    omitted_queues: frozenset[QueueName] = frozenset()  # those whose messages it lacks, wholly or in part
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +57,7 @@ def decide(new: BackupGeneration, earlier: Sequence[BackupGeneration], keep: int
     plan = RetentionPlan()
     kept = [new]
     for generation in earlier:
-        successors = (later for later in kept if not losses(generation, later))
+        successors = (later for later in kept if not losses(generation, later) and covers(later, generation))
         if not new.cluster_id or generation.cluster_id != new.cluster_id:
             plan.foreign.append(generation)
         elif losses(generation, new):
@@ -65,6 +68,13 @@ def decide(new: BackupGeneration, earlier: Sequence[BackupGeneration], keep: int
         else:
             kept.append(generation)
     return plan
+
+
+def covers(later: BackupGeneration, earlier: BackupGeneration) -> bool:
+    """Tell whether `later` has the messages of each queue that still exists and whose messages `earlier` has."""
+    if earlier.saved_queues is None:
+        return True
+    return later.saved_queues is not None and later.omitted_queues.isdisjoint(earlier.saved_queues)
 
 
 def losses(

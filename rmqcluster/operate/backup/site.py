@@ -15,14 +15,21 @@ from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate.backup.contents import Inventory, QueueName, WaitingMessages, parse_contents
 from rmqcluster.operate.backup.database import TaskDatabase
+from rmqcluster.operate.backup.message_choice import Survey
+from rmqcluster.operate.backup.message_requests import require_series
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.session import Session
 
 if TYPE_CHECKING:
     from rmqcluster.deploy.swarm.deploy.inside import Inside
+    from rmqcluster.operate.messages.requests import Operator
 
 # PostgreSQL's programs get these environment variables, besides those that begin with PG.
 _KEPT = ("PATH", "HOME", "LANG", "LD_LIBRARY_PATH")
+
+
+def _no_messages(*_: object) -> None:
+    raise ConfigurationError("this site cannot reach the brokers' messages")
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,11 +37,17 @@ class BackupSite:
     """The brokers and the task database that are backed up, or restored into.
 
     `ask` sends one of `brokers.REQUESTS` with its argument, and returns the result. `database` returns the task
-    database or, if there is none, the reason as text.
+    database or, if there is none, the reason as text. `ask_about_messages` sends a `BackupMessagesRequest`.
     """
 
     ask: Callable[[str, Any], Any]
     database: Callable[[], TaskDatabase | str]
+    ask_about_messages: Callable[[str, Any, "Operator | None"], Any] = _no_messages
+
+    def survey(self, version: str) -> Survey:
+        """Count the messages of all queues. Raises OperationRefused if they cannot be saved on this RabbitMQ."""
+        require_series(version)
+        return Survey.of(self.ask_about_messages("survey", None, None))
 
     def contents(self, *extras: str) -> Inventory:
         """Read the inventory of the running cluster.

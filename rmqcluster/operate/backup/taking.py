@@ -6,7 +6,7 @@ cluster that has started over, unless that cluster was restored from the former 
 """
 
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import count
@@ -20,10 +20,12 @@ from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import OperationRefused, RmqclusterError
 from rmqcluster.operate.backup import archive, directory
 from rmqcluster.operate.backup.archive import Dumped, Manifest
+from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.brokers import EXACT_ROWS
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.directory import Pruned
+from rmqcluster.operate.backup.message_saving import MessageOptions, MessageSource
 from rmqcluster.operate.backup.references import Reference, dangling
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.tasks.storage.schema import LANDMARK
@@ -44,20 +46,28 @@ class Taken:
     unrecorded: str  # why recording this backup in the cluster has failed; "" unless it has
     lacking: list[Reference]  # what its definitions refer to but do not define
     pruned: Pruned | None = None  # set if it is a generation in a directory
+    saved_queues: Sequence[SavedQueue] | None = None  # the index of its messages; None if it has none
+
+    def omits(self, *reasons: Omission) -> bool:
+        """Tell whether it lacks a queue's messages for one of these reasons."""
+        return any(queue.omission in reasons for queue in self.saved_queues or ())
 
     @property
     def is_complete(self) -> bool:
         return not self.lacking and not self.contents.omits_internal_exchanges
 
 
-def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
+def take(site: BackupSite, file: Path, *, with_tasks: bool, messages: MessageOptions | None = None) -> Taken:
     """Write a backup to `file`, and record its time in the cluster.
 
-    If the backup is incomplete and `file` exists, it gets another name instead, and is not recorded. Raises
-    OperationRefused if `file` is the backup of another cluster from which this one was not restored.
+    If the backup is incomplete or a queue could not be read, and `file` exists, it gets another name instead, and is not
+    recorded. Raises OperationRefused if `file` is the backup of another cluster from which this one was not restored,
+    or if it has messages and the new one would have none.
     """
     path = file.resolve()  # Write to the target of a symbolic link, so that the link stays.
     previous = archive.previous(path)
+    if previous and previous.messages_included and messages is None:
+        raise _refusal(f"{file} has messages, and this backup would have none. Add --messages, or choose another name")
     set_aside: Path | None = None
     with archive.replacing(path, lambda: set_aside or path) as stream:
         at = datetime.now(UTC)
@@ -68,16 +78,19 @@ def take(site: BackupSite, file: Path, *, with_tasks: bool) -> Taken:
                 "move it away, or choose another name"
             )
         source = _database(site, contents, with_tasks=with_tasks, had_tasks=bool(previous and previous.database))
-        taken = _write(stream, at, contents, lacking, source)
+        queues = MessageSource(site, contents, messages, path.parent) if messages else None
+        taken = _write(stream, at, contents, lacking, source, queues)
         archive.read_back(stream, file)
-        if not taken.is_complete and path.exists():
+        if (not taken.is_complete or taken.omits(Omission.FAILED)) and path.exists():
             names = (path.with_name(f"{path.stem}.incomplete-{number}{path.suffix}") for number in count(1))
             set_aside = next(name for name in names if not os.path.lexists(name))
     # A backup that is set aside is not recorded, because `file` keeps ageing and the alert has to show that.
     return replace(taken, set_aside=set_aside) if set_aside else _recorded(site, taken)
 
 
-def take_generation(site: BackupSite, path: Path, keep: int, *, with_tasks: bool) -> Taken:
+def take_generation(
+    site: BackupSite, path: Path, keep: int, *, with_tasks: bool, messages: MessageOptions | None = None
+) -> Taken:
     """Add a dated backup to the directory `path`, and then delete the earlier ones that have expired.
 
     Its time is recorded in the cluster, unless it is incomplete and the directory has an earlier backup of this
@@ -100,7 +113,8 @@ def take_generation(site: BackupSite, path: Path, keep: int, *, with_tasks: bool
         source = _database(
             site, contents, with_tasks=with_tasks, had_tasks=bool(previous and previous.tasks is not None)
         )
-        taken = _write(stream, at, contents, lacking, source)
+        queues = MessageSource(site, contents, messages, path) if messages else None
+        taken = _write(stream, at, contents, lacking, source, queues)
         file = backups.next_path(at, is_complete=taken.is_complete)
         archive.read_back(stream, file)
     taken = replace(taken, pruned=directory.prune(backups, file, keep, is_complete=taken.is_complete))
@@ -108,22 +122,39 @@ def take_generation(site: BackupSite, path: Path, keep: int, *, with_tasks: bool
 
 
 def _write(
-    stream: IO[bytes], at: datetime, contents: Inventory, lacking: list[Reference], source: _DumpSource
+    stream: IO[bytes],
+    at: datetime,
+    contents: Inventory,
+    lacking: list[Reference],
+    source: _DumpSource,
+    queues: MessageSource | None,
 ) -> Taken:
     """Write the backup to `stream`, and return its description."""
     database, dumped = (None, None) if isinstance(source, str) else source
     has_internal_exchanges = not contents.omits_internal_exchanges
     manifest = Manifest(
-        at, contents.cluster_id, __version__, contents.version, dumped, has_internal_exchanges, contents.is_exact
+        at,
+        contents.cluster_id,
+        __version__,
+        contents.version,
+        dumped,
+        has_internal_exchanges,
+        contents.is_exact,
+        queues is not None,
     )
-    archive.write(stream, manifest, contents, database.dump if database else None)
-    return Taken(None, manifest, contents, stream.tell(), source if isinstance(source, str) else "", "", lacking)
+    index = archive.write(
+        stream, manifest, contents, database.dump if database else None, queues.save if queues else None
+    )
+    no_database = source if isinstance(source, str) else ""
+    return Taken(None, manifest, contents, stream.tell(), no_database, "", lacking, saved_queues=index)
 
 
 def _recorded(site: BackupSite, taken: Taken) -> Taken:
     """Record the backup's time in the cluster. If that fails, return `taken` with the reason instead of raising."""
+    has_all_messages = taken.saved_queues is not None and not taken.omits(Omission.FAILED, Omission.NOT_CHOSEN)
+    times = dict.fromkeys(("at", "messages_at") if has_all_messages else ("at",), int(taken.manifest.at.timestamp()))
     try:
-        record(site, {**taken.contents.parameter(BACKUP_PARAMETER), "at": int(taken.manifest.at.timestamp())})
+        record(site, {**taken.contents.parameter(BACKUP_PARAMETER), **times})
     except RmqclusterError as error:
         return replace(taken, unrecorded=str(error))
     return taken

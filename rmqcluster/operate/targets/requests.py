@@ -21,8 +21,9 @@ from rmqcluster.broker.admin import purge
 from rmqcluster.deploy.swarm import contents
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate import framing
-from rmqcluster.operate.backup import brokers
+from rmqcluster.operate.backup import brokers, message_requests
 from rmqcluster.operate.backup.brokers import BackupRequest
+from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.messages import requests as messages
 from rmqcluster.operate.messages.files import LocalOperator
@@ -49,7 +50,7 @@ class ContentsRequest:
     """A request to list the queues and the permissions. The answer has them as tables, under the key "text"."""
 
 
-Request = BackupRequest | ContentsRequest | MessageRequest | MigrationRequest | PurgeRequest
+Request = BackupRequest | BackupMessagesRequest | ContentsRequest | MessageRequest | MigrationRequest | PurgeRequest
 
 
 def _backup(session: Session, request: BackupRequest, _operator: Operator) -> Answer:
@@ -90,6 +91,7 @@ class _RequestKind:
 
 _KINDS: Mapping[type[Request], _RequestKind] = {
     BackupRequest: _RequestKind("backup", _backup),
+    BackupMessagesRequest: _RequestKind("backup messages", message_requests.answer),
     ContentsRequest: _RequestKind("contents", _contents),
     MessageRequest: _RequestKind("messages", messages.answer),
     MigrationRequest: _RequestKind("migration", _migration),

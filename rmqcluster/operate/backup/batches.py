@@ -1,0 +1,116 @@
+"""The messages in a backup: a stream of *batches*, and the index that says which queues they belong to. Pure.
+
+A batch is a head and the records of some messages of one queue. `erlang/backup/rmqcluster_backup_records.erl` describes
+the records, which only brokers take apart. The head has the queue's number in the index, the number of messages, and
+the length and CRC-32 of the records.
+"""
+
+import struct
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import asdict, dataclass
+from enum import StrEnum
+from typing import Any, NamedTuple
+
+from rmqcluster.operate.backup.contents import QueueName
+
+# The series of RabbitMQ that can read and write batches. Our code reads the state of quorum queues, which changes.
+MESSAGE_SERIES = ((4, 2), (4, 3))
+HEAD = struct.Struct(">IIII")
+POSITION = struct.Struct(">Q")  # On its way to a restore, a batch follows its number in the backup.
+BATCH_BYTES_MAX = 600 * 2**20  # RabbitMQ takes messages of up to 512 MiB.
+
+
+class Omission(StrEnum):
+    """Why a backup lacks a queue's messages."""
+
+    TYPE = "type"  # neither a quorum queue nor a stream
+    NOT_CHOSEN = "not_chosen"
+    TASKS = "tasks"  # a queue of the scheduler, which fills it from the task database
+    FAILED = "failed"  # It could not be read, or not to its end.
+
+
+@dataclass(frozen=True, slots=True)
+class SavedQueue:
+    """What a backup has of one queue, and what it lacks."""
+
+    vhost: str
+    name: str
+    type: str
+    messages: int = 0
+    bytes: int = 0  # of their records
+    omission: Omission | None = None
+    left_out: int | None = 0  # the number of messages; None if the queue did not say
+    problem: str = ""  # why it has FAILED
+
+    @property
+    def key(self) -> QueueName:
+        return self.vhost, self.name
+
+    @property
+    def is_saved(self) -> bool:
+        """Whether the backup has all of its messages, or at least some."""
+        return bool(self.messages) or self.omission is None
+
+    def as_json(self) -> dict[str, Any]:
+        return asdict(self)
+
+
+class Batch(NamedTuple):
+    queue: int  # its position in the index
+    messages: int
+    records: bytes | memoryview
+
+    def head(self) -> bytes:
+        return HEAD.pack(self.queue, self.messages, len(self.records), zlib.crc32(self.records))
+
+
+def read_batches(read: Callable[[int], bytes]) -> Iterator[Batch]:
+    """Yield the batches of a stream, whose function `read` returns fewer bytes than it is asked for only at the end.
+
+    Raises ValueError for a batch that is cut short or damaged.
+    """
+    while head := read(HEAD.size):
+        if len(head) < HEAD.size:
+            raise ValueError("its last batch of messages is cut short")
+        queue, messages, size, checksum = HEAD.unpack(head)
+        if size > BATCH_BYTES_MAX or len(records := read(size)) < size or zlib.crc32(records) != checksum:
+            raise ValueError("a batch of messages is damaged")
+        yield Batch(queue, messages, records)
+
+
+def count_messages(batches: Iterable[Batch], index: Sequence[SavedQueue], skipped: int) -> list[int]:
+    """Return each queue's number of messages after the first `skipped` batches.
+
+    Raises ValueError unless all batches together have just the messages that the index counts.
+    """
+    totals = [0] * len(index)
+    counts = [0] * len(index)
+    for position, batch in enumerate(batches):
+        if batch.queue >= len(index):
+            raise ValueError("a batch of messages belongs to no queue")
+        totals[batch.queue] += batch.messages
+        counts[batch.queue] += batch.messages if position >= skipped else 0
+    if totals != [queue.messages for queue in index]:
+        raise ValueError("its messages differ in number from its index")
+    return counts
+
+
+def parse_index(rows: Any) -> tuple[SavedQueue, ...]:
+    """Build the index from parsed JSON. Raises KeyError, TypeError or ValueError if that has an unexpected shape."""
+    index = tuple(
+        SavedQueue(
+            vhost=str(row["vhost"]),
+            name=str(row["name"]),
+            type=str(row["type"]),
+            messages=int(row["messages"]),
+            bytes=int(row["bytes"]),
+            omission=None if row["omission"] is None else Omission(row["omission"]),
+            left_out=None if row["left_out"] is None else int(row["left_out"]),
+            problem=str(row["problem"]),
+        )
+        for row in rows
+    )
+    if len({queue.key for queue in index}) < len(index):
+        raise ValueError("its index of messages has a queue twice")
+    return index

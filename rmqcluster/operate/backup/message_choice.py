@@ -1,0 +1,68 @@
+"""Which queues' messages a command is to save or restore, and what the running cluster says about its queues."""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple, Self
+
+from rmqcluster.base.text import listed, printable
+from rmqcluster.errors import WrongArgument
+from rmqcluster.operate.backup.contents import QueueName
+
+
+@dataclass(frozen=True, slots=True)
+class QueueChoice:
+    """The values of `--queue` and `--vhost`. Without either, all queues are chosen."""
+
+    names: tuple[str, ...] = ()
+    vhost: str | None = None
+
+    @property
+    def is_everything(self) -> bool:
+        return not self.names and self.vhost is None
+
+    def among(self, queues: Collection[QueueName], place: str) -> set[QueueName]:
+        """Return the chosen ones of these queues, which are in `place`.
+
+        Raises WrongArgument if a name fits no queue or several, or if the virtual host has none.
+        """
+        candidates = {queue for queue in queues if self.vhost in (None, queue[0])}
+        where = place if self.vhost is None else f"virtual host {printable(self.vhost)} of {place}"
+        for name in self.names:
+            vhosts = tuple(sorted(printable(vhost) for vhost, candidate in candidates if candidate == name))
+            if not vhosts:
+                raise WrongArgument(f"there is no queue {printable(name)} in {where}")
+            if len(vhosts) > 1:
+                raise WrongArgument(f"{printable(name)} is in {listed(vhosts)}; add --vhost")
+        if self.vhost is not None and not candidates:
+            raise WrongArgument(f"there is no queue in {where}")
+        return {queue for queue in candidates if not self.names or queue[1] in self.names}
+
+
+class LiveQueue(NamedTuple):
+    """A queue of the running cluster. Its counts include what consumers hold, and are None if it has not answered."""
+
+    type: str
+    leader: str
+    messages: int | None
+    size_bytes: int | None
+
+
+class MemberDisk(NamedTuple):
+    node: str
+    free_bytes: int
+    limit_bytes: int  # the free space at which its alarm blocks all publishers
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """The queues and disks of the running cluster."""
+
+    queues: Mapping[QueueName, LiveQueue]
+    disks: list[MemberDisk]
+    positions: Mapping[str, int]  # how many batches each unfinished restore has passed, by its id
+
+    @classmethod
+    def of(cls, answer: Mapping[str, Any]) -> Self:
+        """Parse the answer to the request "survey"."""
+        queues = {(vhost, name): LiveQueue(*facts) for vhost, name, *facts in answer["queues"]}
+        return cls(queues, [MemberDisk(*disk) for disk in answer["disks"]], answer["positions"])

@@ -1,0 +1,268 @@
+"""Handles the requests that save and restore messages. This runs where the brokers can be reached.
+
+The work is done inside the brokers, by the modules in `broker/erlang/backup/`. The batches (`batches.py`) pass through
+the `Operator` to and from the backup's file, which may be on another host.
+"""
+
+import io
+import json
+import os
+import struct
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import Any
+
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import printable
+from rmqcluster.broker.erlang import COMPILE, as_json, called, function, modules_in
+from rmqcluster.broker.node.relay import Relay
+from rmqcluster.cluster.core.versions import series
+from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, OperationRefused
+from rmqcluster.operate.backup.batches import MESSAGE_SERIES, POSITION, Batch, read_batches
+from rmqcluster.operate.broker_choice import first_known, members_cookie
+from rmqcluster.operate.messages.requests import Operator
+from rmqcluster.operate.session import Session
+
+RETRY_SECONDS = 45.0  # how long a queue may make no progress; an election takes far less
+PAUSE_SECONDS = 1.0
+# How often the quorum queues are read again for dead letters, which may have moved to a queue that was read before.
+CATCH_UPS = 2
+_LENGTH = struct.Struct(">I")
+Answer = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class BackupMessagesRequest:
+    """A request to survey the queues, to save their messages, or to restore messages."""
+
+    verb: str  # a key of _VERBS
+    argument: Any = field(default=None, repr=False)
+
+
+def require_series(version: str) -> None:
+    """Raise OperationRefused unless messages can be saved and restored on this version of RabbitMQ."""
+    if series(version) not in MESSAGE_SERIES:
+        known = " and ".join(f"{major}.{minor}" for major, minor in MESSAGE_SERIES)
+        raise OperationRefused(
+            f"refused, nothing was changed: this rmqcluster saves and restores messages only on RabbitMQ {known}, "
+            f"whose internals it knows, and this is {printable(version, 40)}"
+        )
+
+
+class _Brokers:
+    """Talks to one broker at a time, because each connection needs an Erlang VM. Methods raise BrokerUnavailable."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._relay: Relay | None = None
+        self._expression = called(function("backup/serve"), COMPILE, as_json(modules_in("backup")), "Relay") + "."
+
+    def close(self) -> None:
+        if self._relay is not None:
+            self._relay.close()
+        self._relay = None
+
+    def connect(self, node: str | None = None) -> None:
+        """Talk to this member from now on or, with None, to any that answers."""
+        if self._relay is not None and node in (None, self._relay.node):
+            return
+        if node is None:
+            first_known(self._session, lambda known, _: self.connect(known))
+            return
+        self.close()
+        cookie = members_cookie(self._session)
+        self._relay = Relay(self._session.settings, os.environ, cookie, node, self._expression)
+        require_series(self.receive()[0]["version"])
+
+    def send(self, request: Mapping[str, Any], records: bytes | memoryview = b"") -> None:
+        assert self._relay is not None, "connect first"
+        text = json.dumps(request).encode()
+        try:
+            self._relay.send(_LENGTH.pack(len(text)), text, records)
+        except BrokerUnavailable:
+            self.close()
+            raise
+
+    def receive(self) -> tuple[Answer, memoryview]:
+        """Return the next answer, and its records. Raises CommandFailed with the broker's problem, if it reports one."""
+        assert self._relay is not None, "connect first"
+        answer = {"working": True}
+        while "working" in answer:
+            try:
+                packet = self._relay.receive()
+            except BrokerUnavailable:
+                self.close()
+                raise
+            end = _LENGTH.size + _LENGTH.unpack_from(packet)[0]
+            answer = parse_json(bytes(packet[_LENGTH.size : end]))
+        if "refusal" in answer:
+            raise OperationRefused(f"refused, no backup was written: {printable(answer['refusal'])}. Try again later")
+        if "problem" in answer:
+            raise CommandFailed(printable(str(answer["problem"]), 300))
+        return answer, packet[end:]
+
+    def call(self, request: Mapping[str, Any], records: bytes | memoryview = b"") -> Answer:
+        self.send(request, records)
+        return self.receive()[0]
+
+
+@dataclass(slots=True)
+class _Reading:
+    """How far one queue has been read."""
+
+    number: int  # its position in the backup's index
+    vhost: str
+    name: str
+    type: str
+    leader: str | None  # None if it has to be found
+    after: int = 0  # the place in its log up to which it is read
+    cut: int | None = None  # the place up to which it is to be read; None until the broker has fixed that
+    messages: int = 0
+    bytes: int = 0
+    passes_dead_letters: bool = False
+    unlisted: int = 0  # how many more messages the queue counts than the broker's code has found in it
+    problem: str = ""  # why the last try has failed
+
+    @property
+    def failure(self) -> str:
+        return self.problem or (f"it counts {self.unlisted:,} more messages than it lists" if self.unlisted else "")
+
+
+class _Saver:
+    """Reads queues, each from its leader, and writes their batches to the operator's file."""
+
+    def __init__(self, brokers: _Brokers, operator: Operator) -> None:
+        self._brokers = brokers
+        self._operator = operator
+        self._messages = 0
+        self._lost: dict[str | None, str] = {}  # why each member could not be reached in this round
+
+    def save(self, readings: Sequence[_Reading]) -> None:
+        """Read the quorum queues, then the dead letters that they got meanwhile, and last the streams."""
+        quorum_queues = [reading for reading in readings if reading.type == "quorum"]
+        self._read_all(quorum_queues)
+        vhosts = {reading.vhost for reading in quorum_queues if reading.passes_dead_letters}
+        for _ in range(CATCH_UPS):
+            targets = [reading for reading in quorum_queues if reading.vhost in vhosts and not reading.problem]
+            for reading in targets:
+                reading.after = reading.cut or 0
+                reading.cut = None
+            self._read_all(targets, only_dead_letters=True)
+        self._read_all([reading for reading in readings if reading.type != "quorum"])
+
+    def _read_all(self, readings: Sequence[_Reading], *, only_dead_letters: bool = False) -> None:
+        """Read these queues. Those that fail are tried again together, until none of them advances any more."""
+        gives_up_at = None
+        while readings:
+            messages_before = self._messages
+            self._lost.clear()
+            for reading in sorted(readings, key=lambda reading: reading.leader or ""):
+                self._try(reading, only_dead_letters=only_dead_letters)
+            readings = [reading for reading in readings if reading.problem]
+            if gives_up_at is None or self._messages > messages_before:
+                gives_up_at = time.monotonic() + RETRY_SECONDS
+            if time.monotonic() > gives_up_at:
+                return
+            time.sleep(PAUSE_SECONDS if readings else 0)
+
+    def _try(self, reading: _Reading, *, only_dead_letters: bool) -> None:
+        """Read the rest of a queue, or set its `problem`."""
+        for _ in range(2):  # The first broker may only name the leader.
+            answer = self._read(reading, only_dead_letters=only_dead_letters)
+            if "leader" not in answer:
+                break
+            reading.leader = answer["leader"]
+        reading.problem = "its leader keeps changing" if "leader" in answer else answer.get("problem", "")
+        reading.leader = None if reading.problem else reading.leader
+        reading.unlisted = max(reading.unlisted, answer.get("unlisted", 0))
+        reading.cut = answer.get("cut", reading.cut)
+        reading.passes_dead_letters |= answer.get("dead_letters", False)
+        self._operator.progress(self._messages)
+
+    def _read(self, reading: _Reading, *, only_dead_letters: bool) -> Answer:
+        """Ask one broker for the rest of a queue, write its batches, and return its last answer or a "problem"."""
+        request: dict[str, Any] = {"verb": "read", "vhost": reading.vhost, "name": reading.name}
+        request |= {"after": reading.after, "cut": reading.cut, "only_dead_letters": only_dead_letters}
+        if reading.leader in self._lost:  # Each try could take long.
+            return {"problem": self._lost[reading.leader]}
+        while True:
+            try:
+                if request["verb"] == "read":
+                    self._brokers.connect(reading.leader)
+                    self._brokers.send(request)
+                answer, records = self._brokers.receive()
+                if "batch" not in answer:
+                    return answer
+                request = {"verb": "next"}
+                self._brokers.send(request)  # The broker reads the next batch while this one is written.
+            except BrokerUnavailable as error:
+                self._lost[reading.leader] = str(error)
+                return {"problem": str(error)}
+            except CommandFailed as error:
+                return {"problem": str(error)}
+            self._write(reading, answer, records)
+
+    def _write(self, reading: _Reading, answer: Answer, records: memoryview) -> None:
+        if answer["messages"]:
+            self._operator.write(Batch(reading.number, answer["messages"], records).head() + records)
+        reading.after = answer["after"]
+        reading.cut = answer["cut"]
+        reading.messages += answer["messages"]
+        reading.bytes += len(records)
+        self._messages += answer["messages"]
+        self._operator.progress(self._messages)
+
+
+def _survey(brokers: _Brokers, _argument: None, _operator: Operator) -> Answer:
+    """Return the queues with their counts, the members' disks, and the positions of unfinished restores."""
+    brokers.connect()
+    return brokers.call({"verb": "survey"})
+
+
+def _save(brokers: _Brokers, queues: Sequence[Sequence[Any]], operator: Operator) -> Answer:
+    """Save the queues, each given as its number, vhost, name, type and leader. Return what was saved of each."""
+    readings = [_Reading(*queue) for queue in queues]
+    _Saver(brokers, operator).save(readings)
+    return {"saved": [[reading.number, reading.messages, reading.bytes, reading.failure] for reading in readings]}
+
+
+def _restore(brokers: _Brokers, argument: Mapping[str, Any], operator: Operator) -> Answer:
+    """Write the operator's batches to the queues in "targets", which has a vhost and a name for each queue's number.
+
+    Each read gives one batch, after its position. "restore" is the restore's id, and "position" what the plan has found
+    for it: None unless it is unfinished. With "starts_over", the batches come from the first on all the same.
+    """
+    brokers.connect()
+    state = brokers.call({"verb": "begin"})
+    if not state["is_locked"] or state["positions"].get(argument["restore"]) != argument["position"]:
+        raise Busy("another restore is writing messages to this cluster. Wait for its end")
+    request = {"verb": "position", "restore": argument["restore"]}
+    brokers.call(request | {"position": 0 if argument["starts_over"] else argument["position"] or 0})
+    messages = 0
+    for part in map(io.BytesIO, iter(operator.read, b"")):
+        (position,) = POSITION.unpack(part.read(POSITION.size))
+        (batch,) = read_batches(part.read)
+        vhost, name = argument["targets"][str(batch.queue)]
+        try:
+            brokers.call(request | {"verb": "write", "vhost": vhost, "name": name, "position": position}, batch.records)
+        except CommandFailed as error:
+            raise CommandFailed(f"messages cannot be restored to {printable(f'{vhost} {name}')}: {error}") from error
+        messages += batch.messages
+        operator.progress(messages)
+    brokers.call(request | {"position": None})
+    return {"messages": messages}
+
+
+_VERBS: Mapping[str, Callable[[_Brokers, Any, Operator], Answer]] = {
+    "survey": _survey,
+    "save": _save,
+    "restore": _restore,
+}
+
+
+def answer(session: Session, request: BackupMessagesRequest, operator: Operator) -> Answer:
+    """Handle the request, and return its answer."""
+    with closing(_Brokers(session)) as brokers:
+        return _VERBS[request.verb](brokers, request.argument, operator)

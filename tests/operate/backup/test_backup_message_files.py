@@ -1,0 +1,221 @@
+"""Backups with messages, as files: what is left out, what is refused, which are kept, and what a restore sends."""
+
+import io
+import json
+import shutil
+import zipfile
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from rmqcluster.deploy.rollout import upgrade
+from rmqcluster.errors import ExitCode
+from rmqcluster.operate.backup import archive, message_requests
+from rmqcluster.operate.backup.batches import POSITION, Batch, read_batches
+from rmqcluster.operate.backup.message_choice import MemberDisk
+from rmqcluster.operate.backup.message_saving import reserved_bytes
+from rmqcluster.operate.feature_flags import FeatureFlags, FlagSurvey
+from rmqcluster.operate.session import Session
+from rmqcluster.tasks.storage.schema import LANDMARK
+from tests.support.backup_rig import exchange, queue
+
+GIB = 2**30
+NIGHTLY = ("backup", "kept", "--keep", "2")
+
+
+class Queues:
+    """Answers the requests about messages. Each message is a batch."""
+
+    def __init__(self, broker):
+        self.broker = broker
+        self.messages = {"orders": [b"first", b"second"], "mails": [b"third"], "legacy": [b"?"] * 4}
+        self.problems = {}
+        broker.declare(queues=[queue("orders"), queue("mails"), queue("legacy", **{"x-queue-type": "classic"})])
+
+    def survey(self, *_):
+        rows = self.broker.definitions.get("queues", ())
+        kinds = {row["name"]: row["arguments"].get("x-queue-type", "quorum") for row in rows}
+        counts = {name: len(self.messages.get(name, ())) for name in kinds}
+        queues = [["/fog", name, kind, "rabbit@a", counts[name], 5 * counts[name]] for name, kind in kinds.items()]
+        return {"queues": queues, "disks": [], "positions": {}}
+
+    def save(self, _, queues, operator):
+        saved = []
+        for number, _, name, *_ in queues:
+            records = [] if name in self.problems else self.messages.get(name, [])
+            for record in records:
+                operator.write(Batch(number, 1, record).head() + record)
+            saved.append([number, len(records), sum(map(len, records)), self.problems.get(name, "")])
+        return {"saved": saved}
+
+    def restore(self, _, argument, operator):
+        parts = list(iter(operator.read, b""))
+        for part in parts:
+            (batch,) = read_batches(io.BytesIO(part[POSITION.size :]).read)
+            self.messages.setdefault(argument["targets"][str(batch.queue)][1], []).append(batch.records)
+        return {"messages": len(parts)}
+
+    def lose_all(self):
+        self.broker.found("second")
+        self.messages = {}
+
+
+@pytest.fixture
+def queues(broker, monkeypatch):
+    made = Queues(broker)
+    monkeypatch.setattr(message_requests, "_VERBS", {name: getattr(made, name) for name in ("survey", "save", "restore")})
+    return made
+
+
+def numbers():
+    return sorted(int(file.stem.rpartition("-")[2]) for file in Path("kept").iterdir())
+
+
+def test_what_is_left_out_is_named_with_its_count_in_the_result_and_in_the_file(broker, run, queues):
+    broker.declare(queues=[queue("tasks.normal")], exchanges=[exchange(LANDMARK)])
+    queues.messages["tasks.normal"] = [b"offer"]
+    queues.problems["mails"] = "it has no leader"
+
+    code, output = run("backup", "b.zip", "--messages", "--only", "definitions")
+
+    assert code == 1
+    assert "/fog mails: it has no leader" in output
+    queues.lose_all()
+    for text in (output, run("restore", "b.zip", "--plan")[1]):
+        assert all(count in text for count in ("orders (2)", "legacy (4)", "mails (1)", "tasks.normal (1)"))
+
+
+def test_a_new_cluster_gets_the_messages_and_only_then_continues_the_backups(run, queues):
+    assert run(*NIGHTLY, "--messages")[0] == 0
+    queues.lose_all()
+    assert run("restore", "kept", "--only", "definitions")[0] == 0
+    assert queues.messages == {}
+    assert "another cluster" in run(*NIGHTLY, "--messages")[1]
+    assert run("restore", "kept", "--only", "messages")[0] == 0
+    assert queues.messages == {"mails": [b"third"], "orders": [b"first", b"second"]}
+    assert run(*NIGHTLY, "--messages")[0] == 0
+
+
+def test_only_backups_with_the_same_queues_displace_one_with_messages(run, queues):
+    run(*NIGHTLY, "--messages")
+    for more in ((), (), ("--messages", "--queue", "mails"), ("--messages", "--queue", "mails"), ()):
+        assert run(*NIGHTLY, *more)[0] == 0
+    assert numbers() == [1, 4, 5, 6]
+    assert "lacks messages that" in run("restore", "kept")[1]
+    plans = (run("restore", "kept", "--queue", name, "--add", "--plan", "--json")[1] for name in ("orders", "mails"))
+    assert [json.loads(plan)["file"][-5:] for plan in plans] == ["1.zip", "5.zip"]
+    for _ in range(2):
+        run(*NIGHTLY, "--messages")
+    assert numbers() == [7, 8]
+
+
+def test_a_file_with_messages_is_not_replaced_by_one_that_lacks_them(run, queues):
+    run("backup", "b.zip", "--messages")
+    saved = Path("b.zip").read_bytes()
+    assert "Add --messages" in run("backup", "b.zip")[1]
+    queues.problems["orders"] = "it has no leader"
+    assert run("backup", "b.zip", "--messages")[0] == 1
+    assert Path("b.zip").read_bytes() == saved
+    assert Path("b.incomplete-1.zip").exists()
+
+
+def test_only_a_backup_with_messages_has_the_format_that_earlier_releases_refuse(run, queues):
+    run("backup", "plain.zip")
+    run("backup", "full.zip", "--messages")
+    assert [b"format 1 " in Path(name).read_bytes()[-100:] for name in ("plain.zip", "full.zip")] == [True, False]
+
+
+def with_member(name, change):
+    """Changes one file of b.zip, and corrects the archive's checksums."""
+    with zipfile.ZipFile("b.zip") as old:
+        members, comment = {member: old.read(member) for member in old.namelist()}, old.comment
+    with Path("b.zip").open("w+b") as file:
+        with zipfile.ZipFile(file, "w") as new:
+            new.comment = comment
+            for member, content in members.items():
+                new.writestr(member, change(content) if member == name else content)
+        digest = archive._digest(file)
+        file.seek(-len(digest), 2)
+        file.write(digest)
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda: Path("b.zip").write_bytes(Path("b.zip").read_bytes()[:-300]),
+        lambda: Path("b.zip").write_bytes(Path("b.zip").read_bytes().replace(b"second", b"secund")),
+        lambda: with_member(archive.MESSAGES, lambda content: content.replace(b"second", b"secund")),
+        lambda: with_member(archive.MESSAGES, lambda content: content[:-1]),
+        lambda: with_member(archive.MESSAGES, lambda content: content[:-22]),
+        lambda: with_member(archive.MESSAGES, lambda content: b"\7" + content[1:]),
+        lambda: with_member(archive.MESSAGE_INDEX, lambda _: b'[{"name": 1}]'),
+    ],
+)
+def test_a_damaged_file_is_refused_before_anything_changes(broker, run, queues, damage):
+    run("backup", "b.zip", "--messages")
+    queues.lose_all()
+    damage()
+    code, output = run("restore", "b.zip")
+    assert (code, broker.imports, queues.messages) == (1, [], {})
+    assert "nothing was changed" in output
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "reason"),
+    [
+        ("backup c.zip --queue orders", ExitCode.USAGE, "add --messages"),
+        ("backup c.zip --messages --queue absent", ExitCode.USAGE, "no queue absent"),
+        ("backup c.zip --messages --vhost absent", ExitCode.USAGE, "no queue in virtual host absent"),
+        ("backup c.zip --messages --queue legacy", 1, "is a classic queue"),
+        ("restore b.zip", 1, "--add"),
+        ("restore b.zip --into other", ExitCode.USAGE, "exactly one --queue"),
+        ("restore b.zip --queue orders --into amq.x", ExitCode.USAGE, "a queue's name"),
+        ("restore b.zip --queue orders --into mails", 1, "messages in /fog mails"),
+        ("restore b.zip --queue legacy", 1, "has left out"),
+        ("restore b.zip --queue orders --only tasks", ExitCode.USAGE, "restores no messages"),
+    ],
+)
+def test_a_mistake_is_refused_with_its_reason(run, queues, words, code, reason):
+    run("backup", "b.zip", "--messages")
+    before = repr(queues.messages)
+    exit_code, output = run(*words.split())
+    assert (exit_code, repr(queues.messages), Path("c.zip").exists()) == (code, before, False)
+    assert reason in output
+
+
+def test_another_series_is_refused(broker, run, queues):
+    run("backup", "b.zip", "--messages")
+    broker.definitions["rabbitmq_version"] = "4.4.0"
+    for words in (("backup", "b.zip", "--messages"), ("restore", "b.zip")):
+        assert "only on RabbitMQ 4.2 and 4.3" in run(*words)[1]
+    assert run("restore", "b.zip", "--only", "definitions")[0] == 0
+
+
+@pytest.mark.parametrize("readings_with_room", [0, 3])
+def test_a_disk_that_is_or_gets_full_is_left_with_nothing(run, queues, monkeypatch, readings_with_room):
+    readings = [GIB] * readings_with_room
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=readings.pop() if readings else 2**20))
+    assert "Make room" in run(*NIGHTLY, "--messages")[1]
+    assert list(Path("kept").iterdir()) == []
+
+
+def test_the_disk_alarm_is_kept_clear_only_of_a_member_that_may_share_the_disk():
+    disks = [MemberDisk("a", 10 * GIB, 2 * GIB), MemberDisk("b", 50 * GIB, 4 * GIB)]
+    assert 2 * GIB < reserved_bytes(10 * GIB + 2**20, disks) < 3 * GIB
+    assert reserved_bytes(30 * GIB, disks) < GIB
+
+
+def test_an_upgrade_learns_of_the_last_backup_with_all_messages(run, queues):
+    def sentence(version="4.2.5"):
+        session = Session()
+        survey = FlagSurvey({"rabbit@a": version}, [], [], [], session.brokers[session.settings.node])
+        at = FeatureFlags(session)._messages_backup_at(survey)
+        return "".join(upgrade.way_back(at, (at or 0) + 3600))
+
+    run(*NIGHTLY, "--messages", "--queue", "mails")
+    assert sentence().startswith("No backup has the messages")
+    run(*NIGHTLY, "--messages")
+    run(*NIGHTLY)
+    assert sentence().startswith("The newest backup with messages is 1h00m old")
+    assert sentence("4.1.3") == ""
