@@ -41,7 +41,7 @@ class Relay:
         with ExitStack() as stack:
             home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rmqcluster-")))
             write_cookie(home, cookie)
-            self._output = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - the stack closes it
+            self._output = stack.enter_context(tempfile.TemporaryFile())
             self._socket, far_end = socket.socketpair()
             stack.enter_context(self._socket).settimeout(SILENCE_SECONDS)
             environment = tool_environment(settings, scripts.first_on_path(inherited))

@@ -132,8 +132,8 @@ def newest(
     """Return the path of the generation to restore.
 
     `running_id` returns the running cluster's id, and is called only if the directory has backups of several clusters.
-    `of_definitions`, `of_tasks` and `of_messages` say which parts will be restored. For messages alone, only the backups
-    that have those of the chosen queues count.
+    `of_definitions`, `of_tasks` and `of_messages` say which parts will be restored. For messages alone, only the
+    backups that have those of the chosen queues count.
 
     Raises OperationRefused, naming the candidates, if only the operator can choose.
     """
@@ -151,8 +151,8 @@ def newest(
         previous = next((generation for generation in earlier if generation.saved_queues is not None), None)
         if previous and not retention.covers(latest, previous):
             raise _undecided(
-                f"the newest backup, {latest.path}, lacks messages that {previous.path} has. You can restore the first, "
-                "and then the second with --only messages"
+                f"the newest backup, {latest.path}, lacks messages that {previous.path} has. You can restore the "
+                "first, and then the second with --only messages"
             )
     return latest.path
 

@@ -63,7 +63,7 @@ def _target_json(target: Target) -> dict[str, object]:
 def plan_lines(plan: MessagePlan) -> Iterator[str]:
     """Yield the lines of a restore's plan that concern messages."""
     if plan.continues:
-        yield "  continue   an interrupted restore; one batch may come twice. If its queues were emptied since: --start-over"
+        yield "  continue   an interrupted restore, with at most one batch twice. To restore all again: --start-over"
     counts = [(target.saved, _count(target)) for target in plan.targets]
     yield f"  add        {plan.messages:,} messages: {_listed(counts)}" if counts else "  no message has to be restored"
     if plan.without_queue:

@@ -86,7 +86,7 @@ class _Brokers:
             raise
 
     def receive(self) -> tuple[Answer, memoryview]:
-        """Return the next answer, and its records. Raises CommandFailed with the broker's problem, if it reports one."""
+        """Return the next answer, and its records. Raises CommandFailed if the broker reports a problem."""
         assert self._relay is not None, "connect first"
         answer = {"working": True}
         while "working" in answer:

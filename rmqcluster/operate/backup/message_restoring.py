@@ -16,7 +16,7 @@ from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.backup.archive import Archive
 from rmqcluster.operate.backup.batches import POSITION, SavedQueue
 from rmqcluster.operate.backup.contents import Inventory, QueueName, Row
-from rmqcluster.operate.backup.message_choice import MemberDisk, QueueChoice, Survey
+from rmqcluster.operate.backup.message_choice import LiveQueue, MemberDisk, QueueChoice, Survey
 from rmqcluster.operate.backup.message_progress import BatchOperator
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.transfer.limits import drop_limits
@@ -99,11 +99,12 @@ def plan(
         if live is None and not options.into and key not in (coming or ()):
             without_queue.append(saved)
             continue
-        waiting = live.messages if live else 0
-        added = (remaining[number], saved.bytes * remaining[number] // saved.messages)
-        size = (added[0] + (waiting or 0), added[1] + (live.size_bytes or 0 if live else 0))
-        may_drop = limits.are_exceeded(key, live.type if live else saved.type, *size)
-        targets.append(Target(number, saved, key[1], added[0], waiting, not live and bool(options.into), may_drop))
+        is_new = live is None and options.into is not None
+        live = live or LiveQueue(saved.type, "", 0, 0)
+        messages = remaining[number]
+        size_bytes = saved.bytes * messages // saved.messages + (live.size_bytes or 0)
+        may_drop = limits.are_exceeded(key, live.type, messages + (live.messages or 0), size_bytes)
+        targets.append(Target(number, saved, key[1], messages, live.messages, is_new, may_drop))
     needed = sum(target.saved.bytes + MESSAGE_OVERHEAD_BYTES * target.messages for target in targets)
     short_disks = [disk for disk in survey.disks if targets and disk.free_bytes - disk.limit_bytes < needed]
     left_out = [queue for queue in index if queue.key in chosen and queue.omission and queue.left_out != 0]
@@ -116,7 +117,7 @@ def _check_choice(chosen: Sequence[SavedQueue], options: RestoreOptions) -> None
     for queue in chosen if options.choice.names else ():
         if not queue.is_saved:
             raise _refusal(f"the backup has left out the messages of {printable(queue.name)}")
-    if options.into is not None and (not 0 < len(options.into.encode()) < 256 or options.into.startswith("amq.")):  # noqa: PLR2004
+    if options.into is not None and (not 0 < len(options.into.encode()) < 256 or options.into.startswith("amq.")):
         raise WrongArgument("--into needs a queue's name: 1 to 255 bytes, which do not begin with amq.")
 
 
@@ -176,8 +177,12 @@ def carry_out(site: BackupSite, backup: Archive, agreed: MessagePlan, refused: C
             if batch.queue in targets:
                 yield POSITION.pack(position) + batch.head() + batch.records
 
-    argument = {"restore": agreed.id, "position": agreed.position, "starts_over": agreed.options.starts_over}
-    argument |= {"targets": {str(number): target.key for number, target in targets.items()}}  # type: ignore[dict-item]
+    argument = {
+        "restore": agreed.id,
+        "position": agreed.position,
+        "starts_over": agreed.options.starts_over,
+        "targets": {str(number): target.key for number, target in targets.items()},
+    }
     operator = BatchOperator(say, "restored", total, parts=parts())
     return int(site.ask_about_messages("restore", argument, operator)["messages"])
 

@@ -1,4 +1,4 @@
-"""Plans and carries out a restore: first the definitions, then the task database, the queues' replicas and the messages.
+"""Plans and carries out a restore: the definitions, the task database, the queues' replicas, and last the messages.
 
 What is left to do in the brokers follows from comparing backup and cluster again, so a restore that was killed is
 simply run again. The task database is not compared: each run that includes it loads it again, unless it continues

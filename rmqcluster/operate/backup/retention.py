@@ -2,8 +2,8 @@
 
 A generation is deleted once `keep` later ones of the same cluster, among them the new one, can each take its place.
 That means that they have not lost much of what it has (see `losses`). So the backups of a cluster that was emptied
-replace each other, but not those from before the loss. The place of a backup with messages can be taken only by one that
-has the messages of the same queues.
+replace each other, but not those from before the loss. The place of a backup with messages can be taken only by one
+that has the messages of the same queues.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -60,9 +60,9 @@ class Taken:
 def take(site: BackupSite, file: Path, *, with_tasks: bool, messages: MessageOptions | None = None) -> Taken:
     """Write a backup to `file`, and record its time in the cluster.
 
-    If the backup is incomplete or a queue could not be read, and `file` exists, it gets another name instead, and is not
-    recorded. Raises OperationRefused if `file` is the backup of another cluster from which this one was not restored,
-    or if it has messages and the new one would have none.
+    If the backup is incomplete or a queue could not be read, and `file` exists, it gets another name instead, and is
+    not recorded. Raises OperationRefused if `file` is the backup of another cluster from which this one was not
+    restored, or if it has messages and the new one would have none.
     """
     path = file.resolve()  # Write to the target of a symbolic link, so that the link stays.
     previous = archive.previous(path)

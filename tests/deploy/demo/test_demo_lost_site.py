@@ -55,7 +55,9 @@ def test_five_members_are_restored_into_one(tmp_path):
 def fill(demo, kind):
     with demo.connection(2) as connection:
         channel = connection.channel()
-        channel.queue_declare(kind, durable=True, arguments={"x-queue-type": kind, "x-queue-leader-locator": "client-local"})
+        channel.queue_declare(
+            kind, durable=True, arguments={"x-queue-type": kind, "x-queue-leader-locator": "client-local"}
+        )
         for number in range(MESSAGES):
             channel.basic_publish("", kind, (b"%d" % number).ljust(2000), pika.BasicProperties(delivery_mode=2))
         wait_until(lambda: count(channel, kind) == MESSAGES, PATIENCE_SECONDS, "the queue is filled")
@@ -107,6 +109,8 @@ def test_a_backup_outlives_the_leader_and_a_killed_restore_continues(tmp_path, k
             pass
         assert "an interrupted restore" in demo.run(*restore)
         with demo.connection(1) as connection:
-            received = numbers(connection.channel(), "saved", {"x-stream-offset": "first"} if kind == "stream" else None)
+            received = numbers(
+                connection.channel(), "saved", {"x-stream-offset": "first"} if kind == "stream" else None
+            )
         assert list(dict.fromkeys(received)) == list(range(MESSAGES))
         assert len(received) <= MESSAGES + 1000

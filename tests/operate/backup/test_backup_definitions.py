@@ -155,7 +155,7 @@ def test_a_changed_byte_anywhere_is_noticed(saved):
         (lambda whole: whole[: len(whole) // 2], "is truncated"),
         (lambda whole: b"", "is truncated"),
         (lambda whole: whole.replace(b"manifest", b"manifold"), "was altered"),
-        (lambda whole: whole.replace(b"format 1", b"format 2"), "Update rmqcluster"),
+        (lambda whole: whole.replace(b"format 1", b"format 3"), "Update rmqcluster"),
     ],
 )
 def test_a_spoiled_file_is_refused_before_any_change(broker, run, saved, spoil, words):

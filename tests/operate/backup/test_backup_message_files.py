@@ -64,7 +64,7 @@ class Queues:
 @pytest.fixture
 def queues(broker, monkeypatch):
     made = Queues(broker)
-    monkeypatch.setattr(message_requests, "_VERBS", {name: getattr(made, name) for name in ("survey", "save", "restore")})
+    monkeypatch.setattr(message_requests, "_VERBS", {verb: getattr(made, verb) for verb in message_requests._VERBS})
     return made
 
 

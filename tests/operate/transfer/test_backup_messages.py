@@ -251,7 +251,8 @@ def test_an_interrupted_restore_continues(place, run, monkeypatch):
 
 
 AMQP_1_0 = """Sections = [{'v1_0.header', true, {ubyte, 6}, undefined, undefined, undefined},
-    {'v1_0.application_properties', [{{utf8, <<"n">>}, {ushort, 7}}]}, {'v1_0.amqp_value', {list, [{uuid, <<5:128>>}]}}],
+    {'v1_0.application_properties', [{{utf8, <<"n">>}, {ushort, 7}}]},
+    {'v1_0.amqp_value', {list, [{uuid, <<5:128>>}]}}],
     Payload = iolist_to_binary([amqp10_framing:encode_bin(Section) || Section <- Sections]),
     Message = mc:init(mc_amqp, Payload, #{x => <<"shop">>, rk => [<<"key">>]}),
     {ok, _, _} = rabbit_queue_type:deliver([Q], Message, #{}, stateless), true"""

@@ -67,7 +67,8 @@ take(Rest, _, _, _, Taken) -> {lists:reverse(Taken), Rest}.
 
 %% Sends the wanted messages of these commands as one batch, and returns the size of all.
 send_commands(Commands, #{cut := Cut, only_dead_letters := OnlyDeadLetters}, Last) ->
-    Messages = [{Index =< Cut orelse element(1, Command) =:= requeue, message(Command)} || {Index, Command} <- Commands],
+    Messages = [{Index =< Cut orelse element(1, Command) =:= requeue, message(Command)}
+        || {Index, Command} <- Commands],
     Records = [rmqcluster_backup_records:of_message(Message) || {true, Message} <- Messages,
         not OnlyDeadLetters orelse mc:get_annotation(deaths, Message) =/= undefined],
     rmqcluster_backup:send_batch(#{messages => length(Records), 'after' => Last, cut => Cut}, Records),

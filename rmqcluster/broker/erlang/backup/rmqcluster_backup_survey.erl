@@ -46,7 +46,8 @@ counts(rabbit_stream_queue, Q) ->
     Node = node(rmqcluster_backup_stream:writer(Q)),
     Call = fun(Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments) end,
     #{offset := Last, first_offset := First} = Call(osiris_counters, overview, [{osiris_writer, amqqueue:get_name(Q)}]),
-    Directory = unicode:characters_to_list(Call(osiris_log, directory, [maps:with([name], amqqueue:get_type_state(Q))])),
+    Stream = maps:with([name], amqqueue:get_type_state(Q)),
+    Directory = unicode:characters_to_list(Call(osiris_log, directory, [Stream])),
     Segments = Call(filelib, wildcard, ["*.segment", Directory]),
     Bytes = lists:sum([Call(filelib, file_size, [filename:join(Directory, Segment)]) || Segment <- Segments]),
     %% The counters of a stream with one message equal those of an empty one.

@@ -39,7 +39,8 @@ positions() ->
     end.
 
 set_position(Restore, Position) ->
-    Positions = case Position of null -> maps:remove(Restore, positions()); _ -> (positions())#{Restore => Position} end,
+    Others = maps:remove(Restore, positions()),
+    Positions = case Position of null -> Others; _ -> Others#{Restore => Position} end,
     %% These calls store the value as `rabbit_runtime_parameters` does, without a line in the log for each batch.
     case map_size(Positions) of
         0 -> rabbit_db_rtparams:delete(parameter());
@@ -105,7 +106,8 @@ memory_shortfall(Node, Bytes) -> 3 * Bytes - rmqcluster_backup:spare_memory(Node
 
 %% Returns the bytes that a member's disk lacks. A member that cannot measure its disk has no disk alarm either.
 disk_shortfall(Node) ->
-    case [erpc:call(Node, rabbit_disk_monitor, Function, [], 10000) || Function <- [get_disk_free, get_disk_free_limit]] of
+    Ask = fun(Function) -> erpc:call(Node, rabbit_disk_monitor, Function, [], 10000) end,
+    case [Ask(get_disk_free), Ask(get_disk_free_limit)] of
         [Free, Limit] when is_number(Free) -> Limit + disk_margin_bytes() - Free;
         _ -> 0
     end.
