@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
@@ -22,8 +22,10 @@ from rmqcluster.cluster.core.versions import series
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, OperationRefused
 from rmqcluster.operate.backup.batches import MESSAGE_SERIES, POSITION, Batch, read_batches
 from rmqcluster.operate.broker_choice import first_known, members_cookie
-from rmqcluster.operate.messages.requests import Operator
 from rmqcluster.operate.session import Session
+
+if TYPE_CHECKING:
+    from rmqcluster.operate.messages.requests import Operator
 
 RETRY_SECONDS = 45.0  # how long a queue may make no progress; an election takes far less
 PAUSE_SECONDS = 1.0
@@ -133,7 +135,7 @@ class _Reading:
 class _Saver:
     """Reads queues, each from its leader, and writes their batches to the operator's file."""
 
-    def __init__(self, brokers: _Brokers, operator: Operator) -> None:
+    def __init__(self, brokers: _Brokers, operator: "Operator") -> None:
         self._brokers = brokers
         self._operator = operator
         self._messages = 0
@@ -215,20 +217,20 @@ class _Saver:
         self._operator.progress(self._messages)
 
 
-def _survey(brokers: _Brokers, _argument: None, _operator: Operator) -> Answer:
+def _survey(brokers: _Brokers, _argument: None, _operator: "Operator") -> Answer:
     """Return the queues with their counts, the members' disks, and the positions of unfinished restores."""
     brokers.connect()
     return brokers.call({"verb": "survey"})
 
 
-def _save(brokers: _Brokers, queues: Sequence[Sequence[Any]], operator: Operator) -> Answer:
+def _save(brokers: _Brokers, queues: Sequence[Sequence[Any]], operator: "Operator") -> Answer:
     """Save the queues, each given as its number, vhost, name, type and leader. Return what was saved of each."""
     readings = [_Reading(*queue) for queue in queues]
     _Saver(brokers, operator).save(readings)
     return {"saved": [[reading.number, reading.messages, reading.bytes, reading.failure] for reading in readings]}
 
 
-def _restore(brokers: _Brokers, argument: Mapping[str, Any], operator: Operator) -> Answer:
+def _restore(brokers: _Brokers, argument: Mapping[str, Any], operator: "Operator") -> Answer:
     """Write the operator's batches to the queues in "targets", which has a vhost and a name for each queue's number.
 
     Each read gives one batch, after its position. "restore" is the restore's id, and "position" what the plan has found
@@ -255,14 +257,14 @@ def _restore(brokers: _Brokers, argument: Mapping[str, Any], operator: Operator)
     return {"messages": messages}
 
 
-_VERBS: Mapping[str, Callable[[_Brokers, Any, Operator], Answer]] = {
+_VERBS: Mapping[str, Callable[[_Brokers, Any, "Operator"], Answer]] = {
     "survey": _survey,
     "save": _save,
     "restore": _restore,
 }
 
 
-def answer(session: Session, request: BackupMessagesRequest, operator: Operator) -> Answer:
+def answer(session: Session, request: BackupMessagesRequest, operator: "Operator") -> Answer:
     """Handle the request, and return its answer."""
     with closing(_Brokers(session)) as brokers:
         return _VERBS[request.verb](brokers, request.argument, operator)

@@ -32,7 +32,10 @@ read(Q, #{<<"after">> := After, <<"cut">> := GivenCut, <<"only_dead_letters">> :
 %% Returns the queue's Ra servers that are on running members, the last known leader first.
 replicas(Q) ->
     {Server, Leader} = amqqueue:get_pid(Q),
-    #{nodes := Members} = amqqueue:get_type_state(Q),
+    Members = case amqqueue:get_type_state(Q) of
+        #{nodes := #{} = Ids} -> maps:keys(Ids);  % since RabbitMQ 4.3
+        #{nodes := Nodes} -> Nodes
+    end,
     case [{Server, Node} || Node <- [Leader | Members -- [Leader]], lists:member(Node, [node() | nodes()])] of
         [] -> fail("its members are down", []);
         Servers -> Servers
