@@ -90,7 +90,7 @@ class _Brokers:
     def receive(self) -> tuple[Answer, memoryview]:
         """Return the next answer, and its records. Raises CommandFailed if the broker reports a problem."""
         assert self._relay is not None, "connect first"
-        answer = {"working": True}
+        answer: Answer = {"working": True}
         while "working" in answer:
             try:
                 packet = self._relay.receive()

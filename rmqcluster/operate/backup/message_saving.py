@@ -49,6 +49,7 @@ def first_index(contents: Inventory, survey: Survey, choice: QueueChoice) -> lis
     schedulers = _schedulers_queues(contents)
     index = []
     for key, queue in sorted(survey.queues.items()):
+        omission: Omission | None
         if queue.type not in READABLE_TYPES:
             omission = Omission.TYPE
         elif key not in chosen:
