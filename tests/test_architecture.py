@@ -210,6 +210,7 @@ MAY_USE_SUBPROCESS = {
     "base/process/programs.py",
     *("base/process/children.py", "base/process/launch.py", "deploy/demo/services.py"),  # programs that keep running
     *("deploy/hosts/ssh.py", "operate/backup/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
+    "broker/node/relay.py",  # a conversation over a socket
 }
 
 

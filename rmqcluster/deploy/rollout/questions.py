@@ -4,9 +4,9 @@ It changes nothing, apart from the note about the rollout's progress that `statu
 possible member, and the *intent* is what the platform stores about an unfinished change.
 """
 
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Any
 
 from rmqcluster.base.commands import BUILD, BUILD_UP
@@ -124,7 +124,7 @@ class Observer:
         if not plan.refusals and any(credential.name == COOKIE for credential in observed.deployment.credentials):
             plan = replace(plan, refusals=self._cookie_refusals(observed))
         if upgrade.is_hop(observed):
-            way_back = upgrade.way_back(self._messages_backup_at, time.time())
+            way_back = upgrade.way_back(self._messages_backup_at, datetime.now(UTC).timestamp())
             plan = replace(plan, afterwards=(*way_back, *plan.afterwards))
         if plugins.disabled(observed):
             in_use = self._read_finalize_plan().get("plugins")

@@ -47,22 +47,22 @@ class LiveQueue(NamedTuple):
     size_bytes: int | None
 
 
-class MemberDisk(NamedTuple):
+class DiskSpace(NamedTuple):
     node: str
     free_bytes: int
     limit_bytes: int  # the free space at which its alarm blocks all publishers
 
 
 @dataclass(frozen=True, slots=True)
-class Survey:
+class BacklogSurvey:
     """The queues and disks of the running cluster."""
 
     queues: Mapping[QueueName, LiveQueue]
-    disks: list[MemberDisk]
+    disks: list[DiskSpace]
     positions: Mapping[str, int]  # how many batches each unfinished restore has passed, by its id
 
     @classmethod
     def of(cls, answer: Mapping[str, Any]) -> Self:
         """Parse the answer to the request "survey"."""
         queues = {(vhost, name): LiveQueue(*facts) for vhost, name, *facts in answer["queues"]}
-        return cls(queues, [MemberDisk(*disk) for disk in answer["disks"]], answer["positions"])
+        return cls(queues, [DiskSpace(*disk) for disk in answer["disks"]], answer["positions"])

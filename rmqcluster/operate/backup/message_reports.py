@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.queues.room import size_in_words
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
-from rmqcluster.operate.backup.message_restoring import MessagePlan, Target
+from rmqcluster.operate.backup.message_restoring import MessagePlan, TargetQueue
 
 NAMED_MAX = 6
 NOTICED = (
@@ -55,7 +55,7 @@ def plan_json(plan: MessagePlan) -> dict[str, object]:
     }
 
 
-def _target_json(target: Target) -> dict[str, object]:
+def _target_json(target: TargetQueue) -> dict[str, object]:
     names = {"vhost": target.saved.vhost, "name": target.saved.name, "into": target.name}
     return names | {"messages": target.messages, "waiting": target.waiting, "may_drop": target.may_drop}
 
@@ -81,7 +81,7 @@ def plan_lines(plan: MessagePlan) -> Iterator[str]:
         yield STREAMS
 
 
-def _count(target: Target) -> str:
+def _count(target: TargetQueue) -> str:
     into = f" into {'the new queue ' * target.is_new}{printable(target.name, 80)}"
     behind = f", behind {_number(target.waiting)}" if target.waiting != 0 else ""
     return f"{target.messages:,}{into if target.name != target.saved.name else ''}{behind}"

@@ -8,12 +8,12 @@ import io
 import json
 import os
 import struct
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.broker.erlang import COMPILE, as_json, called, function, modules_in
@@ -156,18 +156,22 @@ class _Saver:
 
     def _read_all(self, readings: Sequence[_Reading], *, only_dead_letters: bool = False) -> None:
         """Read these queues. Those that fail are tried again together, until none of them advances any more."""
-        gives_up_at = None
-        while readings:
+        unread = list(readings)
+        messages_before = self._messages
+
+        def read_unread() -> list[_Reading]:
+            nonlocal messages_before
             messages_before = self._messages
             self._lost.clear()
-            for reading in sorted(readings, key=lambda reading: reading.leader or ""):
+            for reading in sorted(unread, key=lambda reading: reading.leader or ""):
                 self._try(reading, only_dead_letters=only_dead_letters)
-            readings = [reading for reading in readings if reading.problem]
-            if gives_up_at is None or self._messages > messages_before:
-                gives_up_at = time.monotonic() + RETRY_SECONDS
-            if time.monotonic() > gives_up_at:
-                return
-            time.sleep(PAUSE_SECONDS if readings else 0)
+            unread[:] = [reading for reading in unread if reading.problem]
+            return unread
+
+        # The first round may itself take long, and the time for more begins only after it.
+        if read_unread():
+            retry = Retry(RETRY_SECONDS, PAUSE_SECONDS, has_advanced=lambda: self._messages > messages_before)
+            retry.until_gone(read_unread)
 
     def _try(self, reading: _Reading, *, only_dead_letters: bool) -> None:
         """Read the rest of a queue, or set its `problem`."""

@@ -16,7 +16,7 @@ from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.backup.archive import Archive
 from rmqcluster.operate.backup.batches import POSITION, SavedQueue
 from rmqcluster.operate.backup.contents import Inventory, QueueName, Row
-from rmqcluster.operate.backup.message_choice import LiveQueue, MemberDisk, QueueChoice, Survey
+from rmqcluster.operate.backup.message_choice import BacklogSurvey, DiskSpace, LiveQueue, QueueChoice
 from rmqcluster.operate.backup.message_progress import BatchOperator
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.transfer.limits import drop_limits
@@ -33,7 +33,7 @@ class RestoreOptions:
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class TargetQueue:
     """A queue that gets messages."""
 
     number: int  # of the saved queue, in the backup's index
@@ -56,10 +56,10 @@ class MessagePlan:
     id: str  # the same for each run with this backup and these queues
     options: RestoreOptions
     position: int | None  # that of an unfinished run, if there is one
-    targets: list[Target]
+    targets: list[TargetQueue]
     without_queue: list[SavedQueue]  # not restored, because their queue's definition is refused
     left_out: list[SavedQueue]  # the chosen queues that had messages which the backup lacks
-    short_disks: list[MemberDisk]  # the members that have no room for all of the messages
+    short_disks: list[DiskSpace]  # the members that have no room for all of the messages
 
     @property
     def continues(self) -> bool:
@@ -71,7 +71,11 @@ class MessagePlan:
 
 
 def plan(
-    backup: Archive, running: Inventory, survey: Survey, options: RestoreOptions, coming: Collection[QueueName] | None
+    backup: Archive,
+    running: Inventory,
+    survey: BacklogSurvey,
+    options: RestoreOptions,
+    coming: Collection[QueueName] | None,
 ) -> MessagePlan:
     """Plan the restore of the backup's messages. This reads all of them, and changes nothing.
 
@@ -104,7 +108,7 @@ def plan(
         messages = remaining[number]
         size_bytes = saved.bytes * messages // saved.messages + (live.size_bytes or 0)
         may_drop = limits.are_exceeded(key, live.type, messages + (live.messages or 0), size_bytes)
-        targets.append(Target(number, saved, key[1], messages, live.messages, is_new, may_drop))
+        targets.append(TargetQueue(number, saved, key[1], messages, live.messages, is_new, may_drop))
     needed = sum(target.saved.bytes + MESSAGE_OVERHEAD_BYTES * target.messages for target in targets)
     short_disks = [disk for disk in survey.disks if targets and disk.free_bytes - disk.limit_bytes < needed]
     left_out = [queue for queue in index if queue.key in chosen and queue.omission and queue.left_out != 0]
@@ -187,7 +191,7 @@ def carry_out(site: BackupSite, backup: Archive, agreed: MessagePlan, refused: C
     return int(site.ask_about_messages("restore", argument, operator)["messages"])
 
 
-def _declaration(target: Target) -> Row:
+def _declaration(target: TargetQueue) -> Row:
     """Return the definition of a queue for `--into`. It has none of the arguments that could drop its messages."""
     arguments = {"x-queue-type": target.saved.type}
     return {

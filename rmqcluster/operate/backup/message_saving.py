@@ -12,7 +12,7 @@ from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup.archive import Sink
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.contents import Inventory, QueueName
-from rmqcluster.operate.backup.message_choice import MemberDisk, QueueChoice, Survey
+from rmqcluster.operate.backup.message_choice import BacklogSurvey, DiskSpace, QueueChoice
 from rmqcluster.operate.backup.message_progress import BatchOperator
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.tasks.storage.schema import LANDMARK
@@ -32,13 +32,13 @@ class MessageOptions:
     say: Say
 
 
-def reserved_bytes(free_bytes: int, disks: Sequence[MemberDisk]) -> int:
+def reserved_bytes(free_bytes: int, disks: Sequence[DiskSpace]) -> int:
     """Return the space to leave on the backup's disk, so that a member which may share it raises no alarm. Pure."""
     limits = [disk.limit_bytes for disk in disks if abs(disk.free_bytes - free_bytes) < SAME_DISK_BYTES]
     return round(max(limits, default=0) * (1 + RESERVE)) + MOVER_MARGIN_BYTES
 
 
-def first_index(contents: Inventory, survey: Survey, choice: QueueChoice) -> list[SavedQueue]:
+def first_index(contents: Inventory, survey: BacklogSurvey, choice: QueueChoice) -> list[SavedQueue]:
     """Return the backup's index before anything is saved. The queues without an omission are to be read. Pure.
 
     A queue that the definitions lack is exclusive, or was declared after the backup began. It is listed only if it has

@@ -15,7 +15,7 @@ from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate.backup.contents import Inventory, QueueName, WaitingMessages, parse_contents
 from rmqcluster.operate.backup.database import TaskDatabase
-from rmqcluster.operate.backup.message_choice import Survey
+from rmqcluster.operate.backup.message_choice import BacklogSurvey
 from rmqcluster.operate.backup.message_requests import require_series
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.session import Session
@@ -44,10 +44,10 @@ class BackupSite:
     database: Callable[[], TaskDatabase | str]
     ask_about_messages: Callable[[str, Any, "Operator | None"], Any] = _no_messages
 
-    def survey(self, version: str) -> Survey:
+    def survey(self, version: str) -> BacklogSurvey:
         """Count the messages of all queues. Raises OperationRefused if they cannot be saved on this RabbitMQ."""
         require_series(version)
-        return Survey.of(self.ask_about_messages("survey", None, None))
+        return BacklogSurvey.of(self.ask_about_messages("survey", None, None))
 
     def contents(self, *extras: str) -> Inventory:
         """Read the inventory of the running cluster.

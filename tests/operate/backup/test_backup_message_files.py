@@ -13,7 +13,7 @@ from rmqcluster.deploy.rollout import upgrade
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.backup import archive, message_requests
 from rmqcluster.operate.backup.batches import POSITION, Batch, read_batches
-from rmqcluster.operate.backup.message_choice import MemberDisk
+from rmqcluster.operate.backup.message_choice import DiskSpace
 from rmqcluster.operate.backup.message_saving import reserved_bytes
 from rmqcluster.operate.feature_flags import FeatureFlags, FlagSurvey
 from rmqcluster.operate.session import Session
@@ -201,7 +201,7 @@ def test_a_disk_that_is_or_gets_full_is_left_with_nothing(run, queues, monkeypat
 
 
 def test_the_disk_alarm_is_kept_clear_only_of_a_member_that_may_share_the_disk():
-    disks = [MemberDisk("a", 10 * GIB, 2 * GIB), MemberDisk("b", 50 * GIB, 4 * GIB)]
+    disks = [DiskSpace("a", 10 * GIB, 2 * GIB), DiskSpace("b", 50 * GIB, 4 * GIB)]
     assert 2 * GIB < reserved_bytes(10 * GIB + 2**20, disks) < 3 * GIB
     assert reserved_bytes(30 * GIB, disks) < GIB
 
