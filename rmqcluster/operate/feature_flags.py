@@ -94,7 +94,7 @@ class FeatureFlags:
         return survey
 
     def _messages_backup_at(self, survey: FlagSurvey) -> int | None:
-        if any(series(version) not in MESSAGE_SERIES for version in survey.versions.values()):
+        if any(series(version) not in MESSAGE_SERIES for version in survey.versions.values() if version):
             return None
         client = replace(self._api.administrator(survey.address), seconds=READ_SECONDS)
         record = large_parameters.by_name(client.rows("/api/global-parameters")).get(BACKUP_PARAMETER)

@@ -32,6 +32,7 @@ class Management(http.server.BaseHTTPRequestHandler):
             "/api/overview": {"rabbitmq_version": "4.2.5"},
             "/api/feature-flags": [{"name": name, **row} for name, row in self.server.flags.items()],
             "/api/deprecated-features/used": [{"name": "transient_nonexcl_queues"}],
+            "/api/global-parameters": [{"name": "rmqcluster_backup", "value": {"at": 9, "messages_at": 7}}],
         }
         path = self.path.partition("?")[0]
         self.answer(*((404, {}) if path in self.server.missing else (200, answers[path])))
@@ -204,9 +205,9 @@ def test_the_plan_has_null_for_what_is_unknown(broker, bench, run):
     bench.write_heartbeat(C, version="4.3.6", broker=BrokerPhase.DOWN, view=None, held="UNSUPPORTED VERSION")
     versions = {A: "4.2.5", B: "4.2.5", C: None}
     known = {"enabled": ["quorum_queue"], "pending": NEW, "deprecated": ["transient_nonexcl_queues"]}
-    known |= {"unmigrated": [], "plugins": [], "old_machines": []}
+    known |= {"unmigrated": [], "plugins": [], "old_machines": [], "messages_backup_at": 7}
     assert json.loads(run("finalize", "--plan", "--json")[1]) == {"versions": versions, **known}
-    broker.missing = ("/api/feature-flags", "/api/deprecated-features/used")
+    broker.missing = ("/api/feature-flags", "/api/deprecated-features/used", "/api/global-parameters")
     broker.plugins = None
     assert json.loads(run("finalize", "--plan", "--json")[1]) == {"versions": versions, **dict.fromkeys(known)}
     assert run("finalize", "--yes")[0] == 69

@@ -73,3 +73,11 @@ def test_an_upgrade_that_requires_khepri_names_the_data_first_and_what_cannot_be
 
     assert ["stop the publishers" in found.refusals[0], "requires Khepri" in found.refusals[1]] == [True, True]
     assert any("global QoS" in words for words in found.warnings)
+
+
+@pytest.mark.parametrize(("at", "words"), [(1, "newest backup with messages is"), (0, "No backup has the messages")])
+def test_an_upgrade_mentions_the_newest_backup_with_messages(at, words):
+    world = World()
+    world.edit(version="4.2.5")
+
+    assert words in plan(world, messages_backup_at=at).afterwards[0]

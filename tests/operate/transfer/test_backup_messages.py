@@ -298,7 +298,7 @@ def test_a_stream_keeps_entries_that_are_compressed_or_not_amqp_and_its_filter_v
     assert next(deliveries)[2] == b"red"
 
 
-def test_a_member_close_to_its_alarm_stops_a_restore_before_it_blocks_publishers(place, run, monkeypatch):
+def test_a_restore_waits_until_the_members_have_room(place, run, monkeypatch):
     place.queue("orders", QUORUM, [RawMessage(b"", b"orders", b"\0\0", b"0")])
     back_up(run, place)
     limit = evaluate(place, "rabbit_disk_monitor:get_disk_free_limit()", "orders")
@@ -313,7 +313,7 @@ def test_a_member_close_to_its_alarm_stops_a_restore_before_it_blocks_publishers
                 evaluate(place, set_limit.format(limit), "orders")
         return packet
 
-    evaluate(place, set_limit.format("rabbit_disk_monitor:get_disk_free() - 200000000"), "orders")
+    evaluate(place, set_limit.format("2 * rabbit_disk_monitor:get_disk_free()"), "orders")
     monkeypatch.setattr(message_requests.Relay, "receive", receive_and_make_room)
     try:
         run("restore", "b.zip", "--queue", "orders", "--into", "saved")
