@@ -174,7 +174,8 @@ def run_backup(
     """
     with ended_in_order(), waiting_for("the backup", warn) as say:
         # Only a terminal gets the progress, since cron mails whatever is on standard error.
-        options = messages and MessageOptions(messages, say if is_terminal(sys.stderr) else lambda _: None)
+        progress = say if is_terminal(sys.stderr) else lambda _: None
+        options = MessageOptions(messages, progress) if messages else None
         if keep is None:
             result = taking.take(site, file, with_tasks=only is None, messages=options)
         else:
@@ -214,7 +215,7 @@ def run_restore(
     RabbitMQ refuses or would refuse definitions, and `skip_refused` is not set, an error is raised after the output.
     """
     if is_directory := os.path.isdir(file):  # noqa: PTH112 - Path.is_dir raises if access is denied
-        file = restoring.newest_in(site, file, only, options and options.choice)
+        file = restoring.newest_in(site, file, only, options.choice if options else None)
         click.echo(f"The newest backup is {file}", err=as_json)
     with ended_in_order(), archive.opened(file) as saved_backup:
         restore_plan = restoring.plan(site, file, saved_backup, only, skip_refused=skip_refused, options=options)

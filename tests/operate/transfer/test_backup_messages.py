@@ -179,7 +179,7 @@ def test_a_message_that_moves_to_the_end_of_a_truncated_log_is_saved(place, run,
                 channel.basic_ack(method.delivery_tag)
         evaluate(place, CHECKPOINT, "orders")
         for number in (200, 201, 399):
-            channel.basic_reject(taken[number][0].delivery_tag, requeue=True)
+            channel.basic_nack(taken[number][0].delivery_tag, requeue=True)
         place.await_count("orders", 3)
         place.channel.basic_publish("", "orders", b"1000")
         await_truncation(place, "orders", 390)
