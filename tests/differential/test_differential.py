@@ -18,11 +18,11 @@ from rmqcluster.broker.http import ManagementClient
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
 from rmqcluster.cluster.core.versions import is_older
-from tests.differential import celery_shop, topologies
+from tests.differential import topologies
 from tests.differential.application import Application
 from tests.differential.differences import compare, named, unexcused
 from tests.differential.topologies import PASSWORD, PLUGINS, USER
-from tests.support import stock
+from tests.support import celery_shop, stock
 from tests.support.clusters.cluster import HOST, Cluster
 from tests.support.common import PATIENCE_SECONDS, release_first, wait_until
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pika
 
-from tests.differential import celery_shop
+from tests.support import celery_shop
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 PAGE = Path(__file__).parents[2] / "docs/lost-site.md"

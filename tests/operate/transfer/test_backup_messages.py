@@ -23,7 +23,7 @@ from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.ci
 STREAM = {"x-queue-type": "stream"}
-UNLIMITED = {"x-queue-type": "quorum", "x-delivery-limit": -1}  # Such a queue moves a returned message to its end.
+UNLIMITED = {"x-queue-type": "quorum", "x-delivery-limit": -1}  # On 4.2, it moves a returned message to its end.
 
 
 @pytest.fixture(autouse=True)
@@ -182,7 +182,7 @@ def test_a_message_that_moves_to_the_end_of_a_truncated_log_is_saved(place, run,
             channel.basic_nack(taken[number][0].delivery_tag, requeue=True)
         place.await_count("orders", 3)
         place.channel.basic_publish("", "orders", b"1000")
-        await_truncation(place, "orders", 390)
+        await_truncation(place, "orders", 150)
 
     after_first_batch(monkeypatch, consume_all_but_return_three)
     back_up(run, place, "--queue", "orders")
