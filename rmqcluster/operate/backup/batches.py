@@ -100,17 +100,23 @@ def parse_index(rows: Any) -> tuple[SavedQueue, ...]:
     """Build the index from parsed JSON. Raises KeyError, TypeError or ValueError if that has an unexpected shape."""
     index = tuple(
         SavedQueue(
-            vhost=str(row["vhost"]),
-            name=str(row["name"]),
-            type=str(row["type"]),
-            messages=int(row["messages"]),
-            bytes=int(row["bytes"]),
+            vhost=_typed(row["vhost"], str),
+            name=_typed(row["name"], str),
+            type=_typed(row["type"], str),
+            messages=_typed(row["messages"], int),
+            bytes=_typed(row["bytes"], int),
             omission=None if row["omission"] is None else Omission(row["omission"]),
-            left_out=None if row["left_out"] is None else int(row["left_out"]),
-            problem=str(row["problem"]),
+            left_out=None if row["left_out"] is None else _typed(row["left_out"], int),
+            problem=_typed(row["problem"], str),
         )
         for row in rows
     )
     if len({queue.key for queue in index}) < len(index):
         raise ValueError("its index of messages has a queue twice")
     return index
+
+
+def _typed(value: Any, expected: type) -> Any:
+    if type(value) is not expected:
+        raise TypeError("its index of messages has a value of the wrong type")
+    return value

@@ -150,6 +150,7 @@ def with_member(name, change):
         lambda: with_member(archive.MESSAGES, lambda content: content[:-22]),
         lambda: with_member(archive.MESSAGES, lambda content: b"\7" + content[1:]),
         lambda: with_member(archive.MESSAGE_INDEX, lambda _: b'[{"name": 1}]'),
+        lambda: with_member(archive.MESSAGE_INDEX, lambda content: content.replace(b'"orders"', b"null")),
     ],
 )
 def test_a_damaged_file_is_refused_before_anything_changes(broker, run, queues, damage):
