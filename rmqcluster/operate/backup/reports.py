@@ -115,6 +115,8 @@ def _names(generations: Iterable[BackupGeneration]) -> str:
 
 def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
     """Return the plan of a restore as JSON."""
+    messages = message_reports.plan_json(plan.messages) if plan.messages else None
+    of_messages = {"age_seconds": _age_seconds(backup), "messages": messages}
     return {
         "backup": backup.manifest.as_json(),
         "definitions": [deviation_json(deviation) for deviation in plan.deviations],
@@ -123,8 +125,7 @@ def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
         "database": plan.found and {"empty": plan.found.is_empty, "tasks": plan.found.tasks},
         "overwrites": plan.overwrites,
         "consequences": [asdict(consequence) for consequence in plan.consequences],
-        "age_seconds": _age_seconds(backup),
-        "messages": plan.messages and message_reports.plan_json(plan.messages),
+        **(of_messages if backup.saved_queues is not None else {}),
     }
 
 
