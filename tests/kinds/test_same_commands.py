@@ -42,7 +42,7 @@ READING = {
     "history": "actor at code epoch id kind operation rule text values",
     "explain": "do members monitor next now operation paused redis rules",
     "doctor": "about found level mend",
-    "finalize --plan": "deprecated enabled pending plugins unmigrated versions",
+    "finalize --plan": "deprecated enabled messages_backup_at old_machines pending plugins unmigrated versions",
     f"convert {QUEUE} --plan": "caveats grants make_default operator_policies pause_seconds pinned_defaults policies "
     "queues refusals stays_classic",
 }
