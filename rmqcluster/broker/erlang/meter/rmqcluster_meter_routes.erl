@@ -85,7 +85,7 @@ targets({resource, _, exchange, _} = Name, Key, Passed, Map) ->
 targets(unknown, _, _, _) -> [unknown].
 
 %% Returns the destinations to which an exchange may pass a message, including its alternate exchange.
-next(Exchange, Key, #{from := From, by_key := ByKey}) ->
+next(Exchange, Key, #{from := From, by_key := ByKey} = Bindings) ->
     {resource, VHost, _, _} = Name = element(2, Exchange),
     Alternates = [{resource, VHost, exchange, Alternate} || Alternate
         <- [rabbit_policy:get_arg(<<"alternate-exchange">>, <<"alternate-exchange">>, Exchange)], is_binary(Alternate)],
@@ -93,7 +93,10 @@ next(Exchange, Key, #{from := From, by_key := ByKey}) ->
     case element(3, Exchange) of
         fanout -> OrAlternates(maps:get(Name, From, []));
         direct when Key =/= any -> OrAlternates(maps:get({Name, Key}, ByKey, []));
-        topic when Key =/= any -> OrAlternates(rabbit_db_topic_exchange:match(Name, Key, #{}));
+        topic when Key =/= any ->
+            try OrAlternates(rabbit_db_topic_exchange:match(Name, Key, #{}))
+            catch error:undef -> next(Exchange, any, Bindings)
+            end;
         Type when Type =:= direct; Type =:= topic; Type =:= headers -> Alternates ++ maps:get(Name, From, []);
         _ -> [unknown]
     end.
