@@ -193,7 +193,7 @@ CONSOLE_URL = _node.shown(
 """where browsers reach the management UI; the status page then links to it, and not to each member's own ports"""
 RABBITMQ_DIR = _node.shown("RMQCLUSTER_RABBITMQ_DIR", None, parse.absolute_path)
 """the RabbitMQ to run: its installation directory, or a conda environment; default: the one on PATH, else Debian's"""
-LOG = _general.shown("RMQCLUSTER_LOG", "text", parse.choice("text", "json"), services=MEMBERS)
+LOG = _general.shown("RMQCLUSTER_LOG", "text", parse.choice("text", "json"), services=(*MEMBERS, *SCHEDULERS, *WORKERS))
 """format of the log: text or json"""
 
 NODE_PORT = _node.shown("RABBITMQ_NODE_PORT", "5672", parse.port, field="amqp_port")

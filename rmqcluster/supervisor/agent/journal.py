@@ -13,7 +13,7 @@ from collections import Counter
 from datetime import UTC, datetime
 
 from rmqcluster.base.text import printable
-from rmqcluster.supervisor.agent.priorities import logs_to_journald, priority_of
+from rmqcluster.supervisor.agent.priorities import level_of, logs_to_journald, priority_of
 
 QUEUE_LIMIT = 2000
 
@@ -49,7 +49,7 @@ class Journal:
         now = datetime.now(UTC)
         if self.style == "json":
             record = {"time": now.isoformat(), "node": self.actor, "kind": kind, "text": printable(text)}
-            line = json.dumps(record | {"rule": rule, "epoch": epoch})
+            line = json.dumps(record | {"rule": rule, "epoch": epoch, "level": level_of(kind, text)})
         else:
             rule_label = f" [{rule}]" if rule else ""
             line = f"{now:%Y-%m-%dT%H:%M:%S.%f}"[:-3] + f"Z rmqcluster {kind}{rule_label} {printable(text)}"

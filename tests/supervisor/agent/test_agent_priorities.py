@@ -1,5 +1,6 @@
 """The priorities with which the log reaches journald."""
 
+import json
 import os
 
 import pytest
@@ -32,3 +33,9 @@ def test_a_redirected_log_has_none(capfd, monkeypatch):
     monkeypatch.setenv("JOURNAL_STREAM", "0:0")
 
     assert {line[0] for line in logged("json", capfd)} == {"{"}
+
+
+def test_each_line_of_json_has_a_level(capfd):
+    levels = [json.loads(line)["level"] for line in logged("json", capfd)]
+
+    assert levels == ["error", "warning", "info", "error", "notice", "warning", "info"]
