@@ -153,6 +153,17 @@ def turned_off(version: str | None) -> str:
     return f"RabbitMQ {_name(own_series)} is newer than this rmqcluster knows, so these are OFF: {', '.join(names)}"
 
 
+def known_alternative(version: str | None) -> str:
+    """Return how a new cluster gets a series that rmqcluster knows, or "" if `version` is of one."""
+    if (series(version) or NEWEST) <= NEWEST:
+        return ""
+    known = _name(NEWEST)
+    return (
+        f"a cluster cannot go back to RabbitMQ {known} later. To begin with {known}, set RABBITMQ_SERIES={known} for a "
+        "stack, or install and hold its package on plain hosts: see docs/rabbitmq-versions.md#install-a-known-series"
+    )
+
+
 def undetectable(version: str | None) -> str:
     """Return a warning about what an upgrade to `version` may break unnoticed, or "" if nothing is known."""
     features = _UNDETECTABLE.get(series(version) or (0, 0))
