@@ -211,6 +211,7 @@ MAY_USE_SUBPROCESS = {
     *("base/process/children.py", "base/process/launch.py", "deploy/demo/services.py"),  # programs that keep running
     *("deploy/hosts/ssh.py", "operate/backup/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
     "broker/node/relay.py",  # a conversation over a socket
+    "deploy/hosts/login_shell.py",  # a filter between pipes, which imports nothing of ours
 }
 
 

@@ -11,7 +11,6 @@ import shutil
 import socket
 import sys
 import tempfile
-import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
@@ -56,7 +55,7 @@ class Machine:
         self._resources = resources
         self._systemd = systemd
         self._root = root
-        self._began_at = time.time()
+        self._began_at = datetime.now(UTC).timestamp()  # for comparing with the time stamps of files
 
     def ping(self) -> None:
         """Do nothing. Any request keeps the agent alive."""

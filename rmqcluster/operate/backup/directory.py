@@ -12,6 +12,7 @@ from pathlib import Path
 
 from rmqcluster.base.atomic import sync_directory
 from rmqcluster.base.commands import shell_word
+from rmqcluster.base.text import listed, printable
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.backup import archive, retention
 from rmqcluster.operate.backup.archive import UnusableBackup
@@ -166,7 +167,11 @@ def _with_messages(backups: BackupDirectory, choice: QueueChoice) -> BackupDirec
 
     generations = list(filter(has_messages, backups.generations))
     if backups.generations and not generations:
-        raise _refusal(f"no backup in {backups.path} has {'' if choice.is_everything else 'these '}messages")
+        wanted = f"the messages of {listed(tuple(map(printable, choice.names)))}" if choice.names else "such messages"
+        raise _refusal(
+            f"no backup in {backups.path} has {'messages' if choice.is_everything else wanted}. "
+            "Only `backup --messages` saves any, and none of a classic queue"
+        )
     return replace(backups, generations=generations)
 
 

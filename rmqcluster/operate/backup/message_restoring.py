@@ -137,9 +137,10 @@ def _check_targets(planned: MessagePlan, running: Inventory, *, restores_definit
         raise _refusal(f"this cluster lacks the virtual host of {_names(new)}. Restore with --only definitions first")
     occupied = [target.key for target in planned.targets if target.waiting != 0]
     if occupied and not planned.options.adds and not planned.continues:
+        without_messages = ". For no messages, add: --only definitions" if restores_definitions else ""
         raise _refusal(
             f"there are or may be messages in {_names(occupied)}. To put the backup's behind them, add: --add. To keep "
-            "them apart, use --queue and --into. For no messages, add: --only definitions"
+            f"them apart, use --queue and --into{without_messages}"
         )
 
 

@@ -196,6 +196,27 @@ def test_held_dead_letters_are_named_and_arrive_after_the_remedy(scene):
     wait_until(lambda: not scene.look(), PATIENCE_SECONDS, "the warnings end")
 
 
+def test_a_route_that_was_added_is_not_missed_until_the_next_attempt(scene):
+    def causes():
+        scene.look(2)
+        return {queue.name: queue.held_at.cause for queue in scene.sample.queues if queue.held_at}
+
+    retry = "application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, {})"
+    evaluate(scene.rig, retry.format(600_000))
+    kinds = ("topic", "direct", "headers")
+    for kind in kinds:
+        scene.exchange(f"late-{kind}", kind)
+        scene.declare(kind, dead_letter_exchange=f"late-{kind}", **AT_LEAST_ONCE)
+        scene.kill(kind, 2)
+    wait_until(lambda: causes() == dict.fromkeys(kinds, "no_route"), PATIENCE_SECONDS, "no queue has a route")
+    evaluate(scene.rig, retry.format(FASTER["dead_letter_worker_publisher_confirm_timeout"]))
+
+    scene.declare("receiver", bound={"late-topic": "#", "late-direct": "direct"})
+    scene.client.queue_bind("receiver", "late-headers", arguments={"x-match": "all", "never": "set"})
+
+    assert causes() == {"headers": "no_route"}
+
+
 def test_held_dead_letters_make_a_queue_full(scene):
     scene.declare("clogged", max_length=5, dead_letter_exchange="missing", **AT_LEAST_ONCE)
     scene.declare("feeder", dead_letter_exchange="", dead_letter_routing_key="clogged", **AT_LEAST_ONCE)

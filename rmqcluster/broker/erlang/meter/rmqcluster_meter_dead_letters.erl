@@ -41,19 +41,26 @@ held(State) ->
 %% Adds `held_at` to the probes of the queues whose oldest dead letter was there at the Earlier ones too.
 with_blockages(Probes, Earlier) ->
     Until = now_ms() + asking_ms(),
-    maps:merge(Probes, maps:from_list([{Name, Probe#{held_at => blockage(Queue, Worker, Before, Until)}}
+    maps:merge(Probes, maps:from_list([{Name, Probe#{held_at => Blockage}}
         || {Name, #{oldest_dead_letter := {Worker, _} = Oldest} = Probe} <- maps:to_list(Probes),
            #{Name := #{oldest_dead_letter := OldestBefore} = Before} <- [Earlier], OldestBefore =:= Oldest,
-           {ok, Queue} <- [rabbit_amqqueue:lookup(Name)], setting(Queue, <<"dead-letter-exchange">>) =/= []])).
+           {ok, Queue} <- [rabbit_amqqueue:lookup(Name)], setting(Queue, <<"dead-letter-exchange">>) =/= [],
+           #{} = Blockage <- [blockage(Queue, Worker, Before, Until)]])).
 
 %% Returns the fields of the `DeadEnd` at which the queue's oldest dead letter waits. If the worker does not answer,
 %% its last answer stands. It waits for a quorum queue to which it sends for the first time.
+%% Returns `none` if a route has been added since the worker's last attempt, which may be minutes old.
 blockage(Queue, Worker, Before, Until) ->
     Finding = case rmqcluster_meter_routes:has_exchange(Queue) of
         false -> #{cause => no_exchange};
         true -> now_ms() < Until andalso attempt(fun() -> last_attempt(Worker) end)
     end,
     case {Finding, Before} of
+        {#{cause := no_route, keys := Keys}, _} ->
+            case attempt(fun() -> rmqcluster_meter_routes:reach_queues(Queue, Keys) end) of
+                true -> none;
+                _ -> rmqcluster_meter_routes:dead_end(Queue, Finding)
+            end;
         {#{}, _} -> rmqcluster_meter_routes:dead_end(Queue, Finding);
         {_, #{held_at := #{cause := Cause} = Last}} when Cause =/= no_exchange -> Last;
         _ -> rmqcluster_meter_routes:dead_end(Queue, #{cause => unknown})

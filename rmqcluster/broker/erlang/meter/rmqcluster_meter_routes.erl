@@ -4,7 +4,7 @@
 %% the exchanges of some plugins. Where the route depends on what is not known, the dead letters are taken to arrive.
 %% A routing key is `any` if it is not known.
 -module(rmqcluster_meter_routes).
--export([losses/2, has_exchange/1, dead_end/2]).
+-export([losses/2, has_exchange/1, reach_queues/2, dead_end/2]).
 -import(rmqcluster_meter_tools, [text/1, grouped/1, setting/2, limit/2, overflow/1]).
 
 keys_max() -> 20.  % that are followed for one queue
@@ -43,6 +43,19 @@ exchange(Queue) ->
     end.
 
 has_exchange(Queue) -> element(1, rabbit_exchange:lookup(exchange(Queue))) =:= ok.
+
+%% Tells whether the queue's dead-letter exchange is sure to pass each of these keys straight to a queue.
+reach_queues(Queue, Keys) ->
+    {ok, Exchange} = rabbit_exchange:lookup(Name = exchange(Queue)),
+    Destinations = fun(Key) ->
+        case {Name, element(3, Exchange)} of
+            {{resource, _, _, <<>>}, _} -> targets(Name, Key, [], #{});
+            {_, topic} -> rabbit_db_topic_exchange:match(Name, Key, #{});
+            {_, Type} -> [element(4, Binding) || Binding <- rabbit_binding:list_for_source(Name),
+                Type =:= fanout orelse (Type =:= direct andalso element(3, Binding) =:= Key)]
+        end
+    end,
+    Keys =/= [] andalso lists:all(fun(Key) -> lists:keymember(queue, 3, Destinations(Key)) end, Keys).
 
 %% Returns the routing keys of the queue's dead letters. Unless it sets one, they keep the key that brought them there:
 %% that of a binding or, without any, the queue's name.
