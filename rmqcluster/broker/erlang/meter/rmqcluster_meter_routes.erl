@@ -46,7 +46,8 @@ has_exchange(Queue) -> element(1, rabbit_exchange:lookup(exchange(Queue))) =:= o
 
 %% Tells whether the queue's dead-letter exchange is sure to pass each of these keys straight to a queue.
 reach_queues(Queue, Keys) ->
-    {ok, Exchange} = rabbit_exchange:lookup(Name = exchange(Queue)),
+    Name = exchange(Queue),
+    {ok, Exchange} = rabbit_exchange:lookup(Name),
     Destinations = fun(Key) ->
         case {Name, element(3, Exchange)} of
             {{resource, _, _, <<>>}, _} -> targets(Name, Key, [], #{});
