@@ -2,6 +2,7 @@
 
 import fcntl
 import hashlib
+import os
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
@@ -12,26 +13,28 @@ from rmqcluster.deploy.demo.rabbitmq import ROOT_CACHE
 HERE = Path(__file__).parent
 PROJECT = HERE.parents[2]
 CACHE = ROOT_CACHE / "systemd-test"
-HOSTS_PYTHON = "3.13"
+# The Swarm tests know more values of SUITE. Debian's sid has the newest RabbitMQ, and trixie has 4.0.
+SUITE = "trixie" if os.environ.get("SUITE") == "trixie" else "sid"
 INSTALL_SECONDS = 1200
 
 
 def system_root() -> Path:
     """Return the root file system, which no host writes to. Making it takes minutes, and a Debian mirror."""
     script = HERE / "install_system.sh"
-    return _cached("root", [script], lambda directory: succeed("sh", script, directory))
+    return _cached(f"root-{SUITE}", [script], lambda directory: succeed("sh", script, SUITE, directory))
 
 
 def dependency_wheels() -> Path:
     """Return a directory with what pip needs to build and install rmqcluster, since the hosts are offline."""
     lists = [PROJECT / "requirements" / name for name in ("runtime.txt", "build.txt")]
-    options = ["--no-deps", "--only-binary=:all:", f"--python-version={HOSTS_PYTHON}"]
+    python = (system_root() / "usr/bin/python3").readlink().name
+    options = ["--no-deps", "--only-binary=:all:", f"--python-version={python.removeprefix('python')}"]
     options += [f"--requirement={path}" for path in lists]
 
     def download(directory: Path) -> None:
         succeed(sys.executable, "-m", "pip", "download", *options, "--dest", directory)
 
-    return _cached("wheels", lists, download)
+    return _cached(f"wheels-{python}", lists, download)
 
 
 def succeed(*argv: str | Path) -> None:
@@ -43,9 +46,9 @@ def succeed(*argv: str | Path) -> None:
 def _cached(name: str, sources: Sequence[Path], make: Callable[[Path], None]) -> Path:
     digest = hashlib.sha256(b"".join(path.read_bytes() for path in sources)).hexdigest()[:12]
     directory = CACHE / f"{name}-{digest}"
-    complete = directory.with_suffix(".complete")
+    complete = CACHE / f"{directory.name}.complete"
     CACHE.mkdir(parents=True, exist_ok=True)
-    with directory.with_suffix(".lock").open("w") as lock:
+    with (CACHE / f"{directory.name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not complete.exists():
             # A killed debootstrap may have left /proc and /sys mounted in it.

@@ -17,17 +17,18 @@ ROOT_ENVIRONMENT = {
     "HOME": "/root",
 }
 COMMAND_SECONDS = 2 * PATIENCE_SECONDS
-# The arguments are the host's name, the root file system, the wheels and the host's cgroups. The mounts are private
-# to this shell, so they end with it. With 133, systemd-nspawn asks to be started again.
+# The arguments are the host's name, the root file system, the wheels, the hierarchy of cgroup v2 and the host's cgroup
+# in it. A new systemd refuses cgroup v1, so the host sees only that hierarchy. The mounts are private to this shell,
+# so they end with it. With 133, systemd-nspawn asks to be started again.
 _POWER_ON = f"""
-name=$1 system=$2 wheels=$3
-shift 3
+name=$1 system=$2 wheels=$3 hierarchy=$4 cgroup=/sys/fs/cgroup/$5
+mount --bind "$hierarchy" /sys/fs/cgroup
 mount -t tmpfs run /run
 mount -t overlay root -o "lowerdir=$system,upperdir=disk,workdir=work" root
 while :; do
   code=0
-  sh -ec 'while [ "$1" != -- ]; do echo $$ >"$(mktemp -d "$1/boot-XXXX")/cgroup.procs"; shift; done; shift; exec "$@"' \
-    - "$@" -- systemd-nspawn --boot --directory=root --machine="$name" --register=no --keep-unit --link-journal=no \
+  sh -ec 'echo $$ >"$(mktemp -d "$0/boot-XXXX")/cgroup.procs"; exec "$@"' "$cgroup" \
+    systemd-nspawn --boot --directory=root --machine="$name" --register=no --keep-unit --link-journal=no \
     --resolv-conf=off --timezone=off --console=read-only --network-namespace-path=/proc/self/ns/net \
     --bind-ro="$wheels:{WHEELS}" || code=$?
   [ $code = 133 ] || exit $code
@@ -43,7 +44,7 @@ class SystemdHost:
         self.address = network.address(name)
         self._network = network
         self._directory = top / name
-        self._cgroups = [parent / f"{top.name}-{name}" for parent in _own_cgroups()]
+        self._cgroup = _own_cgroup() / f"{top.name}-{name}"
         self._power: subprocess.Popen[bytes] | None = None
         self.disk = self._directory / "disk"  # what differs from the shared root; change it only while the host is off
         for part in ("disk", "work", "root"):
@@ -80,10 +81,10 @@ class SystemdHost:
 
     def power_on(self, *, wait: bool = True) -> None:
         assert not self.is_on, f"{self.name} is on already"
-        for cgroup in self._cgroups:
-            cgroup.mkdir(exist_ok=True)
+        self._cgroup.mkdir(exist_ok=True)
         argv = ["unshare", "--mount", "--propagation=private", "sh", "-ec", _POWER_ON, "-", self.name]
-        argv += map(str, [files.system_root(), files.dependency_wheels(), *self._cgroups])
+        argv += map(str, [files.system_root(), files.dependency_wheels()])
+        argv += map(str, [_hierarchy(), self._cgroup.relative_to(_hierarchy())])
         self._network.cable(self.name, "up")
         with self._network.inside(self.name), (self._directory / "console").open("ab") as console:
             self._power = subprocess.Popen(
@@ -126,9 +127,8 @@ class SystemdHost:
             return not self.is_on
 
         wait_until(is_off, PATIENCE_SECONDS, f"{self.name} is off")
-        for cgroup in self._cgroups:
-            for directory, _, _ in os.walk(cgroup, topdown=False):
-                Path(directory).rmdir()
+        for directory, _, _ in os.walk(self._cgroup, topdown=False):
+            Path(directory).rmdir()
 
     def _init(self) -> int:
         init = self._find_init()
@@ -140,7 +140,7 @@ class SystemdHost:
         if self._power is None or not self.is_on:
             return None
         with suppress(FileNotFoundError, ProcessLookupError):
-            for cgroup in self._cgroups[0].glob("boot-*/payload/init.scope/cgroup.procs"):
+            for cgroup in self._cgroup.glob("boot-*/payload/init.scope/cgroup.procs"):
                 for pid in cgroup.read_text().split():
                     status = Path(f"/proc/{pid}/status").read_text().splitlines()
                     if any(line.startswith("NSpid:") and line.split()[-1] == "1" for line in status):
@@ -148,10 +148,13 @@ class SystemdHost:
         return None
 
 
-def _own_cgroups() -> list[Path]:
-    """Return this process's cgroup in each hierarchy in which systemd tracks processes."""
+def _hierarchy() -> Path:
+    """Return where cgroup v2 is mounted, alone or beside v1."""
     top = Path("/sys/fs/cgroup")
-    is_unified = (top / "cgroup.controllers").exists()
-    mounts = {"": top} if is_unified else {"name=systemd": top / "systemd", "": top / "unified"}
+    return top if (top / "cgroup.controllers").exists() else top / "unified"
+
+
+def _own_cgroup() -> Path:
+    """Return this process's cgroup of v2."""
     own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
-    return [mount / own[controller].lstrip("/") for controller, mount in mounts.items() if mount.is_dir()]
+    return _hierarchy() / own[""].lstrip("/")

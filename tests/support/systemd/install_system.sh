@@ -1,11 +1,12 @@
 #!/bin/sh
-# install_system.sh DIRECTORY: installs the Debian system that the test hosts boot.
+# install_system.sh SUITE DIRECTORY: installs the Debian system that the test hosts boot.
 set -eu
 umask 022
-root=$1
+suite=$1
+root=$2
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 TMPDIR=/tmp
 
-debootstrap --variant=minbase trixie "$root" ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"}
+debootstrap --variant=minbase "$suite" "$root" ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"}
 printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d"
 chmod 755 "$root/usr/sbin/policy-rc.d"
 echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/unsafe-io"
