@@ -4,6 +4,7 @@ import ctypes
 import errno
 import os
 import sys
+from pathlib import Path
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 # The numbers of these system calls are the same on all architectures but Alpha and MIPS.
@@ -24,6 +25,15 @@ def pidfd_send_signal(descriptor: int, number: int) -> None:
 def memfd_create(name: str) -> int:
     """Return the descriptor of a new anonymous file in memory."""
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
+
+
+def sync_file_system(directory: Path) -> None:
+    """Write all data of this directory's file system to its disk. Unlike `os.sync`, this reports a failed write."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        _call("syncfs", descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def _call(function: str, *arguments: object) -> int:

@@ -144,7 +144,7 @@ def down(target: SshTarget, options: RunOptions) -> int:
     def stop(progress: Say) -> Printout:
         for unit in (layout.UNIT, layout.REDIS_UNIT):
             fleet.call(fleet.hosts, "stop", unit)
-        for name, was_killed in fleet.call(fleet.started, "was_killed", fleet.project.identity).items():
+        for name, was_killed in fleet.call_with_identity(fleet.started, "was_killed").items():
             if was_killed:
                 progress(killed_in_words(name))
         return Printout(f"{target.name} is down; its data is kept. Back: {UP}", outcome | {"done": True})
@@ -185,7 +185,7 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
         environment.set_values(target.directory / layout.ENV, edits)
     with ended_in_order():
         change.platform.commit()
-        change.copy_data_ahead(say)
+        change.platform.moves.update_aliases()
         if not plan.steps:
             with waiting_for("the members", say) as progress:
                 change.await_health(progress)

@@ -25,13 +25,13 @@ def clean(target: SshTarget, typed_name: str | None, options: RunOptions) -> int
         fleet.require_all()
     # A host that `up` has never changed may have the data of a broker that is none of ours.
     ours = [name for name, facts in fleet.facts.items() if facts.cluster.cluster_id]
-    paths = fleet.call(ours, "belongings", project.identity)
+    paths = fleet.call_with_identity(ours, "belongings")
     outcome = {"target": target.name, "deployed": bool(ours), "removes_data": True, "done": False, "paths": paths}
 
     def remove(_progress: Say) -> Printout:
         for unit in (layout.UNIT, layout.REDIS_UNIT):
             fleet.call(ours, "stop", unit)
-        fleet.call(ours, "remove_belongings", project.identity)
+        fleet.call_with_identity(ours, "remove_belongings")
         fleet.call(ours, "remove_rmqcluster")  # last, so that an interrupted command can be repeated
         if fleet.failures:
             advice = f"parts of {target.name} may be left. Type this again when every host answers"

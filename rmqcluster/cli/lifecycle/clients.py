@@ -1,17 +1,20 @@
 """Works out how clients reach the members: an application's settings for `env`, and a configuration for `haproxy`."""
 
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from rmqcluster.base.config import table
-from rmqcluster.base.config.settings import Rights
+from rmqcluster.base.config.settings import Rights, Settings
 from rmqcluster.broker.conf import haproxy, operator_conf, plugins, proxy_host
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.haproxy import ProxyMember, ProxySetup
+from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
 from rmqcluster.cli.lifecycle.refusals import refuse_inside_stack
 from rmqcluster.cli.terminal import say
 from rmqcluster.deploy.demo import state
+from rmqcluster.deploy.hosts import aliases, layout
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.local import DemoTarget, HostsTarget
@@ -69,13 +72,22 @@ def _member_hosts(target: HostsTarget) -> list[str]:
     fewer hosts are known than the cluster's size.
     """
     refuse_inside_stack(target)
-    hosts = sorted({node.partition("@")[2] for node in target.session.brokers})
+    hosts = sorted({_host_of(node, target.session.settings) for node in target.session.brokers})
     if len(hosts) < (size := target.session.settings.policy.size):
         raise ConfigurationError(
             f"only {len(hosts)} of {size} members are known here. On plain hosts, type this on a member's host, "
             "as a user who can read its data. Otherwise add --demo or --stack DIR"
         )
     return hosts
+
+
+def _host_of(node: str, settings: Settings) -> str:
+    """Return the name of a member's host. That of a member which has moved there means it only to the other members."""
+    name = node.partition("@")[2]
+    if name not in aliases.read(Path(layout.ALIAS_FILES[layout.ALIASES].path)):
+        return name
+    marker = DataVolume(settings).read().marker
+    return dict(marker.hosts if marker else ()).get(node, name)
 
 
 def environment_of_hosts(target: HostsTarget) -> AppEnvironment:

@@ -225,6 +225,9 @@ class DemoPlatform:
                 demo = demo.with_node(replace(member, previous=member.setup))
         self._keep(replace(demo, intent=intent.as_text()))
 
+    def copy_ahead(self, name: str, say: Say) -> None:
+        """Do nothing: the data of a demo's member stays where it is."""
+
     def deploy(self, names: Sequence[str]) -> None:
         """Start or restart these members and companions as they are wanted."""
         if REDIS_TLS in names:

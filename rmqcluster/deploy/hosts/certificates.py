@@ -85,8 +85,8 @@ def advance_authority(fleet: HostFleet) -> AuthorityStage:
     directory = fleet.project.directory / DIRECTORY
     issued = issue(fleet, fleet.project.tls)
     is_deployed = all(
-        facts.files.get(layout.CA) == issued.ca and facts.files.get(layout.CERTIFICATE) == issued.members[name]
-        for name, facts in fleet.started.items()
+        facts.files.get(layout.CA) == issued.ca and facts.files.get(layout.CERTIFICATE) == issued.members[facts.name]
+        for facts in fleet.started.values()
     )
     return local.advance(directory) if is_deployed else local.stage(directory)
 
@@ -97,10 +97,11 @@ def _generated(fleet: HostFleet, *, renew: bool) -> IssuedCertificates:
     project = fleet.project
     directory = project.directory / DIRECTORY
     leaves = {}
-    for name, host in fleet.hosts.items():
-        names = dict.fromkeys([name, host_of(host.destination), "localhost", "127.0.0.1", *project.tls_names])
+    for name in _members(fleet):
+        own_names = [name, fleet.facts[name].host_name, host_of(fleet.hosts[name].destination)]
+        names = dict.fromkeys([*own_names, "localhost", "127.0.0.1", *project.tls_names])
         leaves[name] = Leaf(f"member-{name}", tuple(names), is_client=True)
-    redis_leaves = [Leaf("redis", (fleet.redis_host,))] if fleet.redis_host else []
+    redis_leaves = [Leaf("redis", (fleet.facts[fleet.redis_host].host_name,))] if fleet.redis_host else []
     other_ca = project.provided_files.path(provided.CA) if provided.CA in project.variables else None
     files = local.ensure(directory, [*leaves.values(), *redis_leaves], renew=renew, also_trusted=other_ca)
     return IssuedCertificates(
@@ -115,9 +116,15 @@ def _provided(fleet: HostFleet) -> IssuedCertificates:
     from rmqcluster.deploy.pki import checks, contents
 
     files = fleet.project.provided_files.own()
-    checks.check(files, Leaf("member", (*fleet.hosts, *fleet.project.tls_names), is_client=True))
+    redis_names = [fleet.facts[fleet.redis_host].host_name] if fleet.redis_host else []
+    names = dict.fromkeys([*_members(fleet), *redis_names, *fleet.project.tls_names])
+    checks.check(files, Leaf("member", tuple(names), is_client=True))
     certificate = contents.with_key(files.cert, files.key)
-    return IssuedCertificates(files.ca.read_bytes(), dict.fromkeys(fleet.hosts, certificate), certificate)
+    return IssuedCertificates(files.ca.read_bytes(), dict.fromkeys(_members(fleet), certificate), certificate)
+
+
+def _members(fleet: HostFleet) -> list[str]:
+    return list(dict.fromkeys(facts.name for facts in fleet.facts.values()))
 
 
 def _with_public(issued: IssuedCertificates, project: HostsProject, with_tls: list[HostFacts]) -> IssuedCertificates:

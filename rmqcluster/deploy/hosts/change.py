@@ -33,10 +33,10 @@ class HostsChange:
         self._wanted = WantedHosts(
             project, release.running(), files, mode, certificates.issue(fleet, mode, renew=renew)
         )
-        self._refusals = [*preflight.host_refusals(fleet, self._wanted)]
+        self.platform = HostsPlatform(fleet, self._wanted)
+        self._refusals = [*preflight.host_refusals(fleet, self._wanted)] or [*self.platform.moves.refusals()]
         if not reuse_secrets:
             self._refusals += preflight.secret_refusals(fleet, self._wanted)
-        self.platform = HostsPlatform(fleet, self._wanted)
 
     def redis_plan(self) -> RolloutPlan | None:
         """Return the plan that gives running members their Redis back or moves it, or None if that is not due.
@@ -55,6 +55,7 @@ class HostsChange:
 
     def restore_redis(self, say: Say) -> None:
         """Carry out `redis_plan`, and give the members time to register. The next plan deals with those that do not."""
+        self.platform.commit()
         self.platform.deploy([redis_service.NAME])
         observer = Observer(self.platform)
 
@@ -62,7 +63,7 @@ class HostsChange:
             survey = observer.survey()
             return [name for name, facts in self._fleet.started.items() if not survey.member(facts.node).ready]
 
-        say(f"Redis runs on {self._fleet.redis_host}")
+        say(f"Redis runs on {self._fleet.facts[str(self._fleet.redis_host)].host_name}")
         if names := Retry(RECONNECT_SECONDS, 1.0).until_gone(missing):
             say(f"not registered in it yet: {', '.join(names)}. See: {STATUS}")
         self._fleet.refresh()
@@ -86,17 +87,8 @@ class HostsChange:
         if self._fleet.started and (refusals := tuple(preflight.membership_refusals(self._fleet, observer.survey()))):
             return replace(checks, refusals=refusals)
         plan = observer.plan()
-        return replace(
-            plan, warnings=(*checks.warnings, *plan.warnings), afterwards=(*plan.afterwards, *self._remaining_tls())
-        )
-
-    def copy_data_ahead(self, say: Say) -> None:
-        """Copy most of the data that is to move while its members serve, so that each is away only briefly."""
-        fleet = self._fleet
-        for name in fleet.wanted:
-            host = fleet.hosts[name]
-            while fleet.facts[name].is_moving and (left_bytes := host.call("copy_ahead", fleet.project.identity)):
-                say(f"{name}: {left_bytes / 2**20:,.0f} MiB of its data are left to copy")
+        afterwards = (*plan.afterwards, *self.platform.moves.consequences(), *self._remaining_tls())
+        return replace(plan, warnings=(*checks.warnings, *plan.warnings), afterwards=afterwards)
 
     def await_health(self, say: Say) -> None:
         """Give a cluster that needs no change a short time to become healthy, and more while a copy or boot advances.
@@ -122,6 +114,7 @@ class HostsChange:
         project = fleet.project
         yield from project.warnings
         yield from self._wanted.certificates.warnings
+        yield from self.platform.moves.warnings()
         if spare := project.listed_hosts[project.size :]:
             yield f"{table.SIZE.name} is {project.size}, so no member is wanted on {', '.join(spare)}"
         if project.redis_on and project.has_own_certificates and self._wanted.tls is not TlsMode.OFF:
@@ -132,7 +125,8 @@ class HostsChange:
             foreign = [name for name, content in facts.files.items() if content != files.get(name)]
             for name in facts.edited_files if facts.start.digests else foreign:
                 path = layout.MEMBER_FILES[name].path
-                yield f"{facts.name}: {path} was edited on the host, and is replaced. A copy goes to {layout.PREVIOUS}"
+                edit = f"{path} was edited on the host, and is replaced"
+                yield f"{facts.host_name}: {edit}. A copy goes to {layout.PREVIOUS}"
 
     def _remaining_tls(self) -> Iterator[str]:
         goal = self._fleet.project.tls

@@ -12,12 +12,12 @@ from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process import programs
 from rmqcluster.base.process.privileges import BROKER_USER
-from rmqcluster.deploy.hosts import data_directory
-from rmqcluster.deploy.hosts.data_directory import MARK, DataDirectory
+from rmqcluster.deploy.relocation import mirror
+from rmqcluster.deploy.relocation.copies import SPARE_SHARE
+from rmqcluster.deploy.relocation.data_directory import MARK, DataDirectory
 
 # The member's unit hides these directories, or makes them read-only.
 PROTECTED = ("/home", "/root", "/run/user", "/usr", "/boot", "/efi", "/etc")
-SPARE_SHARE = 0.1  # of the data's size, for what arrives during the copy
 TEST_SECONDS = 10.0
 
 
@@ -78,18 +78,18 @@ class DataMove:
             os.chown(base, *self.owner)
             base.chmod(0o750)
 
-    def copy_ahead(self, unchanged_since: float, seconds: float) -> int:
-        """Copy for a while beside the running member, and return the number of bytes that are left."""
-        if not self.is_due:
-            return 0
-        self.create_directory()
-        return data_directory.copy_ahead(self.source, self.target, unchanged_since, seconds)
+    def copy(self, *, is_stopped: bool) -> Iterator[int]:
+        """Copy the data if that is due, and yield from time to time how many bytes are left."""
+        if self.is_due:
+            self.create_directory()
+            self.target.mark(self.source)
+            self.source.mark(self.target)
+            yield from mirror.update(self.source, mirror.LocalMirror(self.target, self.owner), is_stopped=is_stopped)
 
     def complete(self) -> None:
         """Copy the rest, and the cookie. The member has to be stopped, and its `.env` must not be replaced before."""
-        if self.is_due:
-            self.create_directory()
-            data_directory.complete_copy(self.source, self.target)
+        for _ in self.copy(is_stopped=True):
+            pass
         former_home = self.present.paths.home
         home = self.wanted.paths.home
         if home != former_home and (former_home / COOKIE_FILE).exists():

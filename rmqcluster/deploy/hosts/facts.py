@@ -9,6 +9,7 @@ from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.hosts import layout
+from rmqcluster.deploy.relocation.copies import DataCopy
 
 FileSet = Mapping[str, bytes]  # contents by the names in `layout`; a file that does not exist is left out
 _IDENTITY = (table.NODENAME, table.USE_LONGNAME, table.MNESIA_BASE, table.BROKER_HOME, table.RABBITMQ_DIR)
@@ -85,11 +86,14 @@ class HostFacts:
     cluster: ClusterRecord
     start: StartRecord
     is_moving: bool = False  # the wanted settings have its data copied to another directory
+    own_name: str = ""  # the host's, if its member has moved here and is called otherwise
+    data: DataCopy = field(default_factory=DataCopy)
+    aliases: Mapping[str, Sequence[str]] = field(default_factory=dict)  # the addresses of moved members, by name
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> "HostFacts":
         """Build the facts from an agent's answer. Fields that a later release has added to a record are ignored."""
-        values = dict(document)
+        values = {**document, "data": DataCopy.from_json(document["data"])}
         for name in ("member", "package_broker", "redis"):
             values[name] = UnitState(**document[name])
         for name, record in (("cluster", ClusterRecord), ("start", StartRecord)):
@@ -99,8 +103,13 @@ class HostFacts:
 
     @property
     def name(self) -> str:
-        """The name by which the other members reach this host."""
+        """The name by which the other members reach this host's member."""
         return self.node.partition("@")[2]
+
+    @property
+    def host_name(self) -> str:
+        """The name of the host itself, which resolves to it wherever its member is."""
+        return self.own_name or self.name
 
     @property
     def is_installed(self) -> bool:

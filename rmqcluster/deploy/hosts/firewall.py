@@ -30,14 +30,19 @@ def findings(fleet: HostFleet, wanted: WantedHosts) -> RolloutPlan:
     warnings: list[str] = []
     for name, blocked in _blocked(fleet, ports):
         stops_a_join = not fleet.facts[name].is_installed and any(port in blocked for port in vital_ports[name])
-        (refusals if stops_a_join else warnings).append(f"{name}: {_in_words(blocked, reader.value(table.EPMD_PORT))}")
+        finding = f"{fleet.facts[name].host_name}: {_in_words(blocked, reader.value(table.EPMD_PORT))}"
+        (refusals if stops_a_join else warnings).append(finding)
     return RolloutPlan(refusals=tuple(refusals), warnings=tuple(warnings))
 
 
+def dist_port(reader: Reader) -> int:
+    """Return the port on which the brokers talk to each other."""
+    chosen = reader.values.get("RABBITMQ_DIST_PORT", "")
+    return int(chosen) if chosen.isdecimal() else reader.value(table.NODE_PORT) + DIST_PORT_OFFSET
+
+
 def _vital_ports(reader: Reader) -> list[int]:
-    dist_port = reader.values.get("RABBITMQ_DIST_PORT", "")
-    default = reader.value(table.NODE_PORT) + DIST_PORT_OFFSET
-    return [reader.value(table.EPMD_PORT), int(dist_port) if dist_port.isdecimal() else default]
+    return [reader.value(table.EPMD_PORT), dist_port(reader)]
 
 
 def _other_ports(reader: Reader, tls: TlsMode) -> list[int]:
@@ -52,11 +57,18 @@ def _other_ports(reader: Reader, tls: TlsMode) -> list[int]:
 def _blocked(fleet: HostFleet, ports: Mapping[str, list[int]]) -> Iterator[tuple[str, dict[int, list[str]]]]:
     """Yield each host that has blocked ports, with the hosts that cannot reach each of them."""
     listening = in_parallel(lambda name: fleet.hosts[name].call("probe", {"localhost": ports[name]}), ports)
-    answers = in_parallel(lambda name: fleet.hosts[name].call("probe", _without(ports, name)), ports)
+    host_names = {name: fleet.facts[name].host_name for name in ports}
+
+    def probe_others(name: str) -> dict[str, list[str]]:
+        others = {host_names[other]: of_other for other, of_other in _without(ports, name).items()}
+        return dict(fleet.hosts[name].call("probe", others))
+
+    answers = in_parallel(probe_others, ports)
     for name, own_ports in ports.items():
         blocked: dict[int, list[str]] = {}
         for peer in _without(ports, name):
-            for port, here, there in zip(own_ports, listening[name]["localhost"], answers[peer][name], strict=True):
+            from_peer = answers[peer][host_names[name]]
+            for port, here, there in zip(own_ports, listening[name]["localhost"], from_peer, strict=True):
                 if there == "silent" or (there == "refused" and here == "open"):
                     blocked.setdefault(port, []).append(peer)
         if blocked:

@@ -1,6 +1,7 @@
 """The hosts of one cluster: finds them, locks them, and asks them all at once.
 
-A host is known by the name in its node name, which need not be the *destination* by which ssh reaches it.
+A host is known by the name in its node name, which need not be the *destination* by which ssh reaches it. While a
+member moves, two hosts have its name. The one that is no longer wanted is its *origin*, and is known as `NAME on HOST`.
 """
 
 from collections.abc import Callable, Iterable
@@ -14,6 +15,7 @@ from rmqcluster.deploy.hosts import wire
 from rmqcluster.deploy.hosts.facts import ClusterRecord, HostFacts
 from rmqcluster.deploy.hosts.project import CLUSTER_ID, HostsProject, destinations, host_of
 from rmqcluster.deploy.hosts.ssh import SshHost
+from rmqcluster.deploy.relocation import copies
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.errors import CommandFailed, ConfigurationError, PlatformUnavailable
 
@@ -31,6 +33,11 @@ def in_parallel(act: Callable[[str], Result], hosts: Iterable[str]) -> dict[str,
     return {name: future.result() for name, future in futures.items()}
 
 
+def place_name(member: str, destination: str) -> str:
+    """Return the name by which one of the two hosts of a moving member is known."""
+    return f"{member} on {host_of(destination)}"
+
+
 class HostFleet(ExitStack):
     """The connections of one command. As a context manager, it closes them, which releases the hosts' locks."""
 
@@ -40,13 +47,14 @@ class HostFleet(ExitStack):
         self.hosts: dict[str, SshHost] = {}  # those that have answered, by name
         self.facts: dict[str, HostFacts] = {}  # as they last reported them
         self.failures: dict[str, str] = {}  # why the others cannot be used, by destination
+        self.former_members: dict[str, str] = {}  # by destination: the member that is moving away from there
         self._connect = connect
 
     @property
     def record(self) -> ClusterRecord:
         """The latest copy of the cluster's record."""
-        copies = (facts.cluster for facts in self.facts.values())
-        return max(copies, key=lambda copy: copy.serial, default=ClusterRecord())
+        records = (facts.cluster for facts in self.facts.values())
+        return max(records, key=lambda record: record.serial, default=ClusterRecord())
 
     @property
     def wanted(self) -> list[str]:
@@ -63,6 +71,19 @@ class HostFleet(ExitStack):
         """The name of the host on which Redis is wanted, if there is one and it has answered."""
         return next((name for name, host in self.hosts.items() if host.destination == self.project.redis_on), None)
 
+    def origins(self, member: str) -> list[str]:
+        """Return the names of the other hosts that have, or were to get, this member's data."""
+        return [name for name, facts in self.facts.items() if facts.name == member and name != member]
+
+    def holder(self, member: str) -> str:
+        """Return the name of the host with the member's valid data. If there is none, it is the member's own."""
+        data = {name: self.facts[name].data for name in (member, *self.origins(member))}
+        return copies.holder(data, member) or member
+
+    def identity(self, name: str) -> dict[str, str]:
+        """Return the settings that say what this host's member is called, and where its data and its RabbitMQ are."""
+        return self._identity_at(self.hosts[name].destination)
+
     def contact(self, wanted: Iterable[str]) -> None:
         """Connect to these destinations, and enter each in `hosts` or in `failures`."""
         connections = {destination: self.enter_context(closing(self._connect(destination))) for destination in wanted}
@@ -78,14 +99,9 @@ class HostFleet(ExitStack):
         for destination, answer in in_parallel(facts_or_failure, connections).items():
             if isinstance(answer, str):
                 self.failures[destination] = answer
-            elif answer.name in self.hosts:
-                raise ConfigurationError(
-                    f"{self.hosts[answer.name].destination} and {destination} are both called {answer.name}. "
-                    "Give each host a name of its own"
-                )
-            else:
-                self.hosts[answer.name] = connections[destination]
-                self.facts[answer.name] = answer
+            elif name := self._name_for(destination, answer):
+                self.hosts[name] = connections[destination]
+                self.facts[name] = answer
 
     def contact_all(self, *, lock: bool) -> None:
         """Connect to the wanted hosts, and to those that the cluster still has. With `lock`, raises Busy."""
@@ -93,9 +109,13 @@ class HostFleet(ExitStack):
         tried = set(map(host_of, self.project.hosts))
         former: list[str] = []
         for name, destination in self.record.hosts.items():
-            if name not in self.hosts and host_of(destination) not in tried:
+            member = name.partition(" ")[0]
+            may_move = member != name or member in self._foreign_names()
+            if host_of(destination) not in tried and (may_move or name not in self.hosts):
+                tried.add(host_of(destination))
                 with suppress(ValueError):  # a host's record is held to the same rule as `.env`
                     former += destinations(destination)
+                    self.former_members |= {destination: member} if may_move else {}
         self.contact(former)
         if lock:
             for name in sorted(self.hosts):  # in one order, so that one of two commands gets all locks
@@ -115,14 +135,40 @@ class HostFleet(ExitStack):
         """Send the same request to these hosts, and return the results by name."""
         return in_parallel(lambda name: self.hosts[name].call(method, *arguments), names)
 
+    def call_with_identity(self, names: Iterable[str], method: str) -> dict[str, Any]:
+        """Send a request whose argument is the host's `identity`, and return the results by name."""
+        return in_parallel(lambda name: self.hosts[name].call(method, self.identity(name)), names)
+
     def store(self, record: ClusterRecord) -> None:
         """Make this the cluster's record on all hosts."""
         record = replace(record, cluster_id=self.project.cluster_id, serial=self.record.serial + 1)
         self.call(self.hosts, "store", record)
         self.facts = {name: replace(facts, cluster=record) for name, facts in self.facts.items()}
 
+    def _name_for(self, destination: str, facts: HostFacts) -> str | None:
+        """Return the name of a host that has answered, or None if that is only an earlier way to a known host."""
+        namesake = self.facts.get(facts.name)
+        if namesake is None:
+            return facts.name
+        if destination in self.former_members:
+            if namesake.host_name != facts.host_name:
+                return place_name(facts.name, destination)
+            if (namesake.member, namesake.data) == (facts.member, facts.data):
+                return None
+        raise ConfigurationError(
+            f"{self.hosts[facts.name].destination} and {destination} are both called {facts.name}. "
+            "Give each host a name of its own"
+        )
+
+    def _foreign_names(self) -> set[str]:
+        """Return the members that are, or are to be, on a host of another name."""
+        return {*self.project.member_names.values(), *(name for facts in self.facts.values() for name in facts.aliases)}
+
+    def _identity_at(self, destination: str) -> dict[str, str]:
+        return self.project.identity_as((self.former_members | self.project.member_names).get(destination, ""))
+
     def _facts_of(self, host: SshHost) -> HostFacts:
-        facts = HostFacts.from_json(host.call("facts", self.project.identity))
+        facts = HostFacts.from_json(host.call("facts", self._identity_at(host.destination)))
         is_in_use = facts.is_installed or facts.has_data
         if facts.cluster.cluster_id in ("", self.project.cluster_id):
             return facts

@@ -14,6 +14,8 @@ START_RECORD = HOME / "start.json"
 REDIS_HOST_FILE = HOME / "redis-host"
 REDIS_HOME = HOME / "redis"
 REDIS_DATA = PurePosixPath("/var/lib/rmqcluster-redis")
+HOSTS_FILE = PurePosixPath("/etc/hosts")
+NSSWITCH = PurePosixPath("/etc/nsswitch.conf")
 BROKER_HOME = PurePosixPath("/var/lib/rabbitmq")
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENVIRONMENT = {"PATH": SYSTEM_PATH, "LANG": "C.UTF-8", "HOME": "/root"}  # of the agent and of commands
@@ -34,6 +36,10 @@ REDIS_CERTIFICATE = "redis.pem"
 REDIS_REPAIR = "repair.sh"
 REDIS_ACCESS = "access"  # lists the passwords' hashes, the ports and the certificate that Redis was started with
 REDIS_UNIT = "rmqcluster-redis.service"
+ALIASES = "aliases"
+ALIAS_SCRIPT = "aliases.py"
+ALIAS_UNIT = "rmqcluster-aliases.service"
+ALIAS_WATCH = "rmqcluster-aliases.path"
 PACKAGE_UNIT = "rabbitmq-server.service"
 NEEDRESTART_LINE = "$nrconf{override_rc}{qr(^rmqcluster)} = 0;"  # or it would restart all members at once
 
@@ -67,4 +73,8 @@ MEMBER_FILES = {
 REDIS_FILES = {
     **{name: ManagedFile(REDIS_HOME / name) for name in (REDIS_CONF, REDIS_CERTIFICATE, REDIS_ACCESS, REDIS_REPAIR)},
     REDIS_UNIT: ManagedFile(UNITS / REDIS_UNIT, 0o644),
+}
+ALIAS_FILES = {
+    **{name: ManagedFile(HOME / name, 0o644) for name in (ALIASES, ALIAS_SCRIPT)},
+    **{name: ManagedFile(UNITS / name, 0o644) for name in (ALIAS_UNIT, ALIAS_WATCH)},
 }

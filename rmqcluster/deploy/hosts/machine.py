@@ -6,12 +6,14 @@ settings that say what a member is called, and where its data and its RabbitMQ a
 
 import fcntl
 import json
+import os
 import pwd
 import shutil
 import socket
 import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -21,7 +23,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from rmqcluster.base.atomic import write_file
-from rmqcluster.base.config import env_file
+from rmqcluster.base.config import env_file, table
 from rmqcluster.base.config.certificates import expiry
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.load import load
@@ -29,22 +31,27 @@ from rmqcluster.base.config.settings import Settings, TlsSettings
 from rmqcluster.base.process.privileges import BROKER_USER
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.strict_json import parse_json
+from rmqcluster.broker.node import move_mark
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.unclean_stop import UncleanMark
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.deploy.hosts import layout
-from rmqcluster.deploy.hosts.data_directory import MARK, delete
+from rmqcluster.cluster.core.disk import Disk
+from rmqcluster.deploy.hosts import alias_service, aliases, layout
 from rmqcluster.deploy.hosts.data_move import DataMove
 from rmqcluster.deploy.hosts.facts import FileSet, digest, identity_in
 from rmqcluster.deploy.hosts.layout import ManagedFile
 from rmqcluster.deploy.hosts.systemd import Systemd
+from rmqcluster.deploy.hosts.transfer_process import TransferProcess
+from rmqcluster.deploy.relocation import handover
+from rmqcluster.deploy.relocation.copies import Role
+from rmqcluster.deploy.relocation.data_directory import MARK, delete
+from rmqcluster.deploy.relocation.transfer import Progress
 from rmqcluster.errors import ConfigurationError, NotRunning
 
 CONNECT_SECONDS = 3.0
 REDIS_START_SECONDS = 30.0
 POLL_SECONDS = 0.1
 COPY_SECONDS = 10.0  # of one request
-SETTLED_SECONDS = 5.0  # a file that has changed since is left for the last part of a copy
 PROBES_AT_ONCE = 64
 
 
@@ -55,7 +62,8 @@ class Machine:
         self._resources = resources
         self._systemd = systemd
         self._root = root
-        self._began_at = datetime.now(UTC).timestamp()  # for comparing with the time stamps of files
+        self._copying: Iterator[int] | None = None
+        self._transfer: TransferProcess | None = None
 
     def ping(self) -> None:
         """Do nothing. Any request keeps the agent alive."""
@@ -84,7 +92,10 @@ class Machine:
             is_moving = move.is_due
         except ConfigurationError as error:
             needs.append(str(error))
-        disk = DataVolume(replace(settings, paths=move.present.paths) if is_moving else settings).read()
+        present = replace(settings, paths=move.present.paths) if is_moving else settings
+        data = handover.copy_here(present)
+        disk = Disk(has_data=False) if data.role is Role.ARRIVING else DataVolume(present).read()
+        own_name = self._own_name(identity)
         files = self._read(layout.MEMBER_FILES)
         member, package_broker, redis = self._systemd.states(layout.UNIT, layout.PACKAGE_UNIT, layout.REDIS_UNIT)
         return {
@@ -107,6 +118,9 @@ class Machine:
             "cluster": self._record(layout.CLUSTER_RECORD),
             "start": self._record(layout.START_RECORD),
             "is_moving": is_moving,
+            "own_name": "" if own_name == settings.host else own_name,
+            "data": data,
+            "aliases": aliases.read(self._path(layout.ALIAS_FILES[layout.ALIASES].path)),
         }
 
     def data_obstacles(self, identity: Mapping[str, str]) -> list[str]:
@@ -115,7 +129,66 @@ class Machine:
 
     def copy_ahead(self, identity: Mapping[str, str]) -> int:
         """Copy some of the running member's data to the wanted directory, and return how many bytes are left."""
-        return self._move_to(identity).copy_ahead(self._began_at - SETTLED_SECONDS, COPY_SECONDS)
+        self._copying = self._copying or self._move_to(identity).copy(is_stopped=False)
+        ends_at = time.monotonic() + COPY_SECONDS
+        for left_bytes in self._copying:
+            if left_bytes and time.monotonic() >= ends_at:
+                return left_bytes
+        self._copying = None
+        return 0
+
+    def start_transfer(self, identity: Mapping[str, str], arguments: Sequence[str], key: bytes) -> None:
+        """Start the program of a move between hosts on the member's present data. `key` may be empty."""
+        self.end_transfer()
+        move = self._move_to(identity)
+        if key:
+            move.create_directory()
+            key_file = Path(self.scratch_directory(), "transfer.pem")
+            write_file(key_file, key, 0o640, (-1, self._group_of(BROKER_USER)))
+            arguments = [*arguments, str(key_file)]
+        self._transfer = self._resources.enter_context(TransferProcess(move.present, move.owner, arguments))
+
+    def transfer_progress(self) -> Progress:
+        return self._transfer.progress() if self._transfer else Progress(1, "the connection to it was lost")
+
+    def end_transfer(self) -> None:
+        if self._transfer:
+            self._transfer.close()
+            self._transfer = None
+
+    def addresses_of(self, host: str) -> list[str]:
+        """Return the addresses that a name has here, except those that are valid only on one link."""
+        answers = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        return sorted({str(answer[4][0]) for answer in answers if not any(answer[4][3:])})
+
+    def own_address(self, peer: str) -> str:
+        """Return the address from which this host reaches another. No packet is sent."""
+        family, _, _, _, address = socket.getaddrinfo(peer, 1, type=socket.SOCK_DGRAM)[0]
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            probe.connect(address)
+            return str(probe.getsockname()[0])
+
+    def takes_aliases(self) -> bool:
+        """Tell whether a line in the hosts file can decide what a name means here."""
+        is_preferred = alias_service.prefers_hosts_file(
+            (self._content(layout.NSSWITCH) or b"").decode(errors="replace")
+        )
+        return is_preferred and os.access(self._path(layout.HOSTS_FILE), os.W_OK)
+
+    def set_aliases(self, addresses: Mapping[str, Sequence[str]]) -> None:
+        """Give the names of moved members these addresses, also after a reboot, and drop all other aliases."""
+        files = alias_service.files_for(addresses, sys.executable)
+        if not files and not self._read(layout.ALIAS_FILES):
+            return
+        aliases_file = layout.ALIAS_FILES[layout.ALIASES].path
+        self._write(aliases_file, files.get(layout.ALIASES), 0o644)
+        aliases.apply(self._path(aliases_file), self._path(layout.HOSTS_FILE))
+        units = (layout.ALIAS_WATCH, layout.ALIAS_UNIT)
+        for unit in () if files else units:
+            self.stop(unit)
+        self._replace(layout.ALIAS_FILES, files, -1)
+        for unit in units if files else ():
+            self._systemd.start(unit)
 
     def remove_copies(self, identity: Mapping[str, str]) -> None:
         """Delete what moves of the member's data have left in other directories."""
@@ -211,6 +284,7 @@ class Machine:
     def remove_member(self) -> None:
         """Stop the member and delete its files. Its data stays, with the record of the cluster that it belongs to."""
         self.stop(layout.UNIT)
+        self.set_aliases({})
         self._write(layout.START_RECORD, None)
         self._replace(layout.MEMBER_FILES, {}, -1)
         shutil.rmtree(self._path(layout.PREVIOUS), ignore_errors=True)
@@ -250,6 +324,7 @@ class Machine:
 
     def remove_belongings(self, identity: Mapping[str, str]) -> None:
         """Delete the data, files and units of the stopped member and Redis."""
+        self.set_aliases({})
         for path in self._belongings(identity):
             delete(path)
         self._systemd.reload()
@@ -267,9 +342,11 @@ class Machine:
         move = self._move_to(identity)
         directories = [*move.source.copies(), move.source]
         data = [path for directory in directories for path in (*directory.entries(), directory.base / MARK)]
+        data.append(move.source.base / move_mark.FILE_NAME)
         cookies = [move.present.paths.home / name for name in (COOKIE_FILE, KEYRING_FILE)]
         records = (layout.REDIS_DATA, layout.PREVIOUS, layout.START_RECORD, layout.REDIS_HOST_FILE)
-        managed = (file.path for files in (layout.REDIS_FILES, layout.MEMBER_FILES) for file in files.values())
+        file_sets = (layout.ALIAS_FILES, layout.REDIS_FILES, layout.MEMBER_FILES)
+        managed = (file.path for files in file_sets for file in files.values())
         return [*data, *cookies, *map(self._path, (*records, *managed))]
 
     def _move_to(self, identity: Mapping[str, str]) -> DataMove:
@@ -289,6 +366,11 @@ class Machine:
 
     def _settings(self, identity: Mapping[str, str]) -> Settings:
         return load(identity, None, role="client")
+
+    def _own_name(self, identity: Mapping[str, str]) -> str:
+        """Return the host part that the member's name would have, had the member not moved here."""
+        prefix = identity.get(table.NODENAME.name, "").partition("@")[0]
+        return self._settings({**identity, table.NODENAME.name: prefix}).host
 
     def _member_settings(self, files: FileSet) -> dict[str, str]:
         values = env_file.parse(files.get(layout.ENV, b""), str(layout.HOME / layout.ENV)).values

@@ -18,7 +18,8 @@ from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.cluster.core.logins import AMQP, AMQPS
 from rmqcluster.deploy.hosts import layout, redis_service, ssh
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
-from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel
+from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel, place_name
+from rmqcluster.deploy.hosts.member_moves import MemberMoves
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.hosts.wanted import WantedHosts
 from rmqcluster.deploy.rollout.files import REDIS_STARTS_EMPTY, permitted_features, plugin_change
@@ -41,20 +42,24 @@ class HostsPlatform:
         self._wanted = wanted
         self._ordered: set[str] = set()  # the revisions that this command has given to members
         self._has_switched_cookie = False
+        self.moves = MemberMoves(fleet)
 
     def commit(self) -> None:
         """Record the hosts as this cluster's, once the operator has agreed, so that a later command finds them all."""
         fleet = self._fleet
         destinations = {name: host.destination for name, host in fleet.hosts.items()}
-        fleet.store(replace(fleet.record, hosts={**fleet.record.hosts, **destinations}))
+        # Should the operator undo the edit, the new host of a moving member has to be found as its origin.
+        arrivals = {place_name(name, to): to for name, to in destinations.items() if fleet.origins(name)}
+        fleet.store(replace(fleet.record, hosts={**fleet.record.hosts, **destinations, **arrivals}))
 
     def tidy(self) -> None:
         """Finish a rollout: drop the hosts that have left, unused releases and data, and any rotation's record."""
         assert self._wanted is not None
         fleet = self._fleet
+        self.moves.clear_origins()
         self.remove([name for name in fleet.hosts if name not in fleet.wanted])
         fleet.call(fleet.hosts, "prune_releases", self._wanted.release.directory.name)
-        fleet.call(fleet.wanted, "remove_copies", fleet.project.identity)
+        fleet.call_with_identity(fleet.wanted, "remove_copies")
         record = fleet.record
         current = self._wanted.project.fingerprints | self._wanted.certificates.fingerprints
         replaced = {old for name, old in record.secrets.items() if name in current} | {*record.replaced_secrets}
@@ -67,7 +72,7 @@ class HostsPlatform:
     def observe(self) -> Deployment:
         fleet = self._fleet
         fleet.refresh()
-        seats = tuple(map(self._seat, fleet.facts.values()))
+        seats = tuple(self._seat(name) for name, facts in fleet.facts.items() if name == facts.name)
         deployment = Deployment(
             seats,
             intent=Intent.from_text(fleet.record.intent),
@@ -120,13 +125,24 @@ class HostsPlatform:
             fleet.call(beginning, "keep_previous")
         fleet.store(replace(fleet.record, intent=intent.as_text()))
 
+    def copy_ahead(self, name: str, say: Say) -> None:
+        fleet = self._fleet
+        if fleet.holder(name) != name:
+            self.moves.copy_ahead(name, say)
+            return
+        while left_bytes := fleet.hosts[name].call("copy_ahead", fleet.identity(name)):
+            say(f"{left_bytes / 2**20:,.0f} MiB are left to copy")
+
     def deploy(self, names: Sequence[str]) -> None:
         fleet = self._fleet
         if redis_service.NAME in names:
             self._deploy_redis()
         members = [name for name in names if name in fleet.hosts]
         # These cannot talk to changed members, so all of them stop before any starts.
-        fleet.call([name for name in members if self._together(fleet.facts[name])], "stop", layout.UNIT)
+        holders = [fleet.holder(name) for name in members]
+        fleet.call([name for name in holders if self._together(fleet.facts[name])], "stop", layout.UNIT)
+        if self._wanted and members:
+            self.moves.complete(members, self._new_revision)
         in_parallel(self._deploy_member, members)
 
     def install(self, credential: str) -> None:
@@ -150,11 +166,12 @@ class HostsPlatform:
         wanted_host = fleet.redis_host
         if wanted_host is None:
             return []
-        other_hosts = {name for name, facts in fleet.facts.items() if facts.redis_files}
+        host_name = fleet.facts[wanted_host].host_name
+        other_hosts = {facts.host_name for facts in fleet.facts.values() if facts.redis_files}
         other_hosts |= {facts.redis_host or "an unknown host" for facts in fleet.started.values()}
-        if other_hosts := other_hosts - {wanted_host}:
-            return [f"moves from {', '.join(sorted(other_hosts))} to {wanted_host}", REDIS_STARTS_EMPTY]
-        return [] if fleet.facts[wanted_host].redis.runs else [f"not running on {wanted_host}"]
+        if other_hosts := other_hosts - {host_name}:
+            return [f"moves from {', '.join(sorted(other_hosts))} to {host_name}", REDIS_STARTS_EMPTY]
+        return [] if fleet.facts[wanted_host].redis.runs else [f"not running on {host_name}"]
 
     def _companions(self) -> tuple[Companion, ...]:
         """Return Redis if it has to be deployed: before the members if it has to accept more, and else after them."""
@@ -186,22 +203,22 @@ class HostsPlatform:
         port = int(self._wanted.settings[table.REDIS_PORT.name])
         fleet.hosts[name].call("deploy_redis", self._redis_files([*fleet.started.values()]), user, port)
         fleet.call([other for other in fleet.hosts if other != name and fleet.facts[other].redis_files], "remove_redis")
-        fleet.call(fleet.hosts, "point_to_redis", name)
+        fleet.call(fleet.hosts, "point_to_redis", fleet.facts[name].host_name)
 
     def _deploy_member(self, name: str) -> None:
         fleet = self._fleet
         host = fleet.hosts[name]
         facts = fleet.facts[name]
         if self._wanted is None:
-            host.call("restart", self._new_revision())
+            fleet.hosts[fleet.holder(name)].call("restart", self._new_revision())
             return
         if name not in Intent.from_text(fleet.record.intent).underway:
             host.call("keep_previous")
         if fleet.redis_host:
-            host.call("point_to_redis", fleet.redis_host)
+            host.call("point_to_redis", fleet.facts[fleet.redis_host].host_name)
         # A member that is leaving keeps the size that it was started with.
         overrides = {} if name in fleet.wanted else {table.SIZE.name: str(facts.reader.value(table.SIZE))}
-        host.call("deploy", self._wanted.files_of(facts, overrides), self._new_revision(), fleet.project.identity)
+        host.call("deploy", self._wanted.files_of(facts, overrides), self._new_revision(), fleet.identity(name))
 
     def _new_revision(self) -> str:
         revision = secrets.token_hex(8)
@@ -212,11 +229,12 @@ class HostsPlatform:
         """Choose a host that has the cluster's settings, if possible one whose member runs and is not being changed."""
         fleet = self._fleet
         underway = Intent.from_text(fleet.record.intent).underway
-        best = min(
-            fleet.facts.values(),
-            key=lambda facts: (not facts.is_installed, not facts.member.runs, facts.name in underway),
-        )
-        return fleet.hosts[best.name]
+
+        def drawbacks(name: str) -> tuple[bool, ...]:
+            facts = fleet.facts[name]
+            return not facts.is_installed, not facts.member.runs, facts.name in underway
+
+        return fleet.hosts[min(fleet.facts, key=drawbacks)]
 
     def _command(self, host: SshHost, arguments: Sequence[str]) -> list[str]:
         return host.python(("-m", "rmqcluster", *arguments), self._variables())
@@ -237,9 +255,11 @@ class HostsPlatform:
             return "their certificate has expired, and the new one is from another CA"
         return together(facts.tls, self._wanted.tls, has_expired=facts.has_expired_certificate)
 
-    def _seat(self, facts: HostFacts) -> Seat:
-        """Describe a host's member. A stopped one counts as deployed only if it failed after our own start."""
+    def _seat(self, name: str) -> Seat:
+        """Describe a member. A stopped one counts as deployed only if it failed after our own start."""
         wanted = self._wanted
+        holder = self._fleet.holder(name)
+        facts = self._fleet.facts[holder]
         unit = facts.member
         seat = Seat(facts.name, facts.node, facts.name in self._fleet.wanted if wanted else facts.is_installed)
         is_ordered = facts.start.revision in self._ordered
@@ -261,14 +281,16 @@ class HostsPlatform:
             version=facts.version,
             size=reader.value(table.SIZE),
             progress="" if unit.runs else f"its service is {unit.state}",
-            failure=self._failure(facts.name) if has_failed else "",
+            failure=self._failure(holder) if has_failed else "",
             addresses=addresses,
         )
         if wanted is None:
             return seat
         return replace(
             seat,
-            differences=tuple(wanted.differences(facts)),
+            differences=(*self.moves.differences(name), *wanted.differences(facts)),
+            has_data_to_copy=facts.is_moving or holder != name,
+            changes_host=holder != name,
             definitions=tuple(wanted.other_definitions(facts)),
             secrets=tuple(wanted.changing_secrets(facts)),
             together=self._together(facts),

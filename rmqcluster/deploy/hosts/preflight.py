@@ -27,16 +27,18 @@ def unreachable(fleet: HostFleet) -> list[str]:
 
 def host_refusals(fleet: HostFleet, wanted: WantedHosts) -> Iterator[str]:
     """Yield what the hosts that have answered need, or have in the way."""
-    identity = fleet.project.identity
-    unresolved = fleet.call(fleet.wanted, "unresolved", fleet.wanted)
-    obstacles = fleet.call([name for name in fleet.wanted if not fleet.facts[name].needs], "data_obstacles", identity)
+    unresolved = fleet.call(fleet.wanted, "unresolved", [fleet.facts[name].host_name for name in fleet.wanted])
+    equipped = [name for name in fleet.wanted if not fleet.facts[name].needs]
+    obstacles = fleet.call_with_identity(equipped, "data_obstacles")
     for name in fleet.wanted:
         facts = fleet.facts[name]
         reasons = [*facts.needs, *obstacles.get(name, ())]
         reasons += [*_foreign_broker(facts), *_takeover(facts, wanted), *_lockouts(fleet, facts, wanted)]
         if unresolved[name]:
             reasons.append(f"it cannot resolve {', '.join(unresolved[name])}. Add each to DNS or to its /etc/hosts")
-        yield from (f"{name}: {reason}" for reason in reasons)
+        yield from (f"{facts.host_name}: {reason}" for reason in reasons)
+    for origin in (origin for name in fleet.wanted for origin in fleet.origins(name) if origin in fleet.started):
+        yield from (f"{origin}: {reason}" for reason in _lockouts(fleet, fleet.facts[origin], wanted))
     if fleet.redis_host:
         yield from _redis_refusals(fleet, fleet.redis_host)
 
@@ -98,8 +100,9 @@ def _coordinator(settings: Mapping[str, str]) -> tuple[str | None, ...]:
 
 def _redis_refusals(fleet: HostFleet, name: str) -> Iterator[str]:
     if not fleet.facts[name].redis_server:
-        yield f"{name}: {REDIS_ON} names it. Install the package of Redis or Valkey there"
-    silent_hosts = {facts.redis_host for facts in fleet.started.values()} - {"", *fleet.hosts}
+        yield f"{fleet.facts[name].host_name}: {REDIS_ON} names it. Install the package of Redis or Valkey there"
+    host_names = {facts.host_name for facts in fleet.facts.values()}
+    silent_hosts = {facts.redis_host for facts in fleet.started.values()} - {"", *host_names}
     for former in sorted(silent_hosts):
         if any(fleet.call(fleet.started, "reaches", former, [redis_service.PORT, redis_service.TLS_PORT]).values()):
             yield f"{former}: its Redis still answers, and cannot be stopped over ssh. Restore ssh, or power it off"
@@ -141,11 +144,18 @@ def membership_refusals(fleet: HostFleet, survey: Survey) -> Iterator[str]:
         )
     wanted_nodes = {fleet.facts[name].node for name in fleet.wanted}
     leaving = set(survey.listed) - wanted_nodes - absent
-    if leaving and wanted_nodes - set(survey.listed):
+    joining = [name for name in fleet.wanted if fleet.facts[name].node not in survey.listed]
+    if leaving and joining:
+        entry = f"{min(leaving).partition('@')[2]}={fleet.hosts[joining[0]].destination}"
         yield (
-            f"{', '.join(sorted(leaving))} cannot leave while others join. Grow first and shrink afterwards, "
-            f"or stop it and use `{Command('forget')} NODE`"
+            f"{', '.join(sorted(leaving))} cannot leave while others join. To move a member with its data, write "
+            f"{entry} in {HOSTS_VARIABLE}. Or grow first and shrink afterwards"
         )
+    for name in fleet.wanted:
+        facts = fleet.facts[name]
+        is_untraced = facts.own_name and not facts.has_data and name not in fleet.record.hosts
+        if is_untraced and facts.node in survey.listed:
+            yield f"{facts.node} is on a host that `up` does not know. Run `up` with that in {HOSTS_VARIABLE} first"
 
 
 def restart_refusals(fleet: HostFleet) -> Iterator[str]:

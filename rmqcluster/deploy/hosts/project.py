@@ -31,6 +31,7 @@ TLS_NAMES = "TLS_NAMES"
 FILE_BYTES_MAX = 64 * files.MIB
 _FOR_UP = (HOSTS_VARIABLE, CLUSTER_ID, REDIS_ON, TLS, TLS_NAMES, *provided.VARIABLES)  # members do not get these
 _DESTINATION = re.compile(r"(?:\w[\w.-]{0,63}@)?\w[\w.:-]{0,252}", re.ASCII)
+_MEMBER = re.compile(r"\w[\w.-]{0,252}", re.ASCII)
 _NOT_ON_HOSTS = {
     **dict.fromkeys(("TASKS", "POSTGRES"), "`up` runs no schedulers, workers or PostgreSQL on hosts"),
     "PROXY": "`up` runs no proxy on hosts, but `haproxy` prints a configuration for yours",
@@ -50,6 +51,21 @@ def destinations(text: str) -> tuple[str, ...]:
     if len({host_of(entry).lower() for entry in entries}) < len(entries):
         raise ValueError("each host only once")
     return entries
+
+
+def members(text: str) -> dict[str, str]:
+    """Parse a list of `[MEMBER=][USER@]HOST`, and return each destination with its member's name, or with "".
+
+    Raises ValueError, which says what is allowed.
+    """
+    pairs = [entry.rpartition("=") for entry in text.replace(",", " ").split()]
+    names = [name for name, separator, _ in pairs if separator]
+    if not all(map(_MEMBER.fullmatch, names)) or not all(destination for _, _, destination in pairs):
+        raise ValueError("MEMBER=HOST for a member that has moved, such as mq1=mq4 for rabbit@mq1")
+    if len({name.lower() for name in names}) < len(names):
+        raise ValueError("each member only once")
+    hosts = destinations(" ".join(destination for _, _, destination in pairs))
+    return {destination: name for destination, (name, _, _) in zip(hosts, pairs, strict=True)}
 
 
 def host_of(destination: str) -> str:
@@ -77,7 +93,12 @@ class HostsProject:
 
     @property
     def listed_hosts(self) -> tuple[str, ...]:
-        return self._parsed(HOSTS_VARIABLE, destinations, "")
+        return tuple(self._parsed(HOSTS_VARIABLE, members, ""))
+
+    @property
+    def member_names(self) -> dict[str, str]:
+        """The names of the members that are not called after their hosts, by destination."""
+        return {host: name for host, name in self._parsed(HOSTS_VARIABLE, members, "").items() if name}
 
     @property
     def size(self) -> int:
@@ -92,7 +113,8 @@ class HostsProject:
     def redis_on(self) -> str | None:
         """The destination on which `up` runs Redis, or None if the operator has a Redis of their own."""
         wanted_host = host_of(self.variables.get(REDIS_ON, ""))
-        return next((destination for destination in self.hosts if host_of(destination) == wanted_host), None)
+        names = self.member_names
+        return next((host for host in self.hosts if wanted_host in (host_of(host), names.get(host))), None)
 
     @property
     def tls(self) -> TlsMode:
@@ -126,6 +148,11 @@ class HostsProject:
     def identity(self) -> dict[str, str]:
         """The settings that say what a member is called, and where its data and its RabbitMQ are."""
         return identity_in(self.member_settings)
+
+    def identity_as(self, name: str) -> dict[str, str]:
+        """Return the identity of the member with this name, on whichever host. With "", it is called after its host."""
+        prefix = self.variables.get(table.NODENAME.name, "rabbit")
+        return self.identity | ({table.NODENAME.name: f"{prefix}@{name}"} if name else {})
 
     @property
     def member_settings(self) -> dict[str, str]:

@@ -51,7 +51,7 @@ class WantedHosts:
 
     def files_of(self, host: HostFacts, overrides: Mapping[str, str] | None = None) -> dict[str, bytes]:
         """Return all files of this host's member, with `overrides` in place of some settings."""
-        settings = {**self.settings, **(overrides or {})}
+        settings = {**self._settings_of(host), **(overrides or {})}
         return self._files_without_env(host) | {layout.ENV: env_file.with_values(_HEADING, layout.ENV, settings)}
 
     def trial_files(self, host: HostFacts, directory: str) -> dict[str, bytes]:
@@ -120,7 +120,11 @@ class WantedHosts:
     def _setting_differences(self, host: HostFacts, name: str) -> list[str]:
         row = table.ROWS.get(general(name)[0])
         is_shown = row is not None and row.shown
-        return setting_differences(name, host.settings.get(name), self.settings.get(name), is_secret=not is_shown)
+        wanted = self._settings_of(host).get(name)
+        return setting_differences(name, host.settings.get(name), wanted, is_secret=not is_shown)
+
+    def _settings_of(self, host: HostFacts) -> dict[str, str]:
+        return self.settings | ({table.NODENAME.name: host.node} if host.own_name else {})
 
 
 def _file_differences(name: str, before: bytes | None, after: bytes | None) -> list[str]:

@@ -42,6 +42,13 @@ def new_authority() -> KeyPair:
     return KeyPair(builder.sign(key, hashes.SHA256()), key)
 
 
+def new_shared_key() -> KeyPair:
+    """Create a self-signed certificate that two ends of a connection both present, and trust alone."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = _name("rmqcluster transfer")
+    return KeyPair(_builder(name, key, LEAF_LIFE, is_authority=True).issuer_name(name).sign(key, hashes.SHA256()), key)
+
+
 def new_leaf(leaf: Leaf, authority: KeyPair) -> KeyPair:
     """Create a key, and a server certificate for it that is signed by `authority`."""
     key = ec.generate_private_key(ec.SECP256R1())

@@ -24,6 +24,7 @@ from rmqcluster.deploy.rollout.message_probe import with_messages, with_messages
 from rmqcluster.deploy.rollout.model import DefinitionsPlan, Observed, Platform, RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.moves import (
     Await,
+    CopyAhead,
     Define,
     Deploy,
     Failing,
@@ -254,6 +255,9 @@ class Rollout:
                 self._platform.remember(intent)
                 self._tell(message)
                 self._tell(move.caveat)
+            case CopyAhead(name):
+                with repeating(NOTE_SECONDS, lambda: self._observer.survey(*self._note)):
+                    self._platform.copy_ahead(name, lambda progress: self._say(f"  {name}: {progress}"))
             case Deploy(names):
                 self._deploy(names)
             case Undeploy(names):

@@ -60,6 +60,8 @@ class Seat:
     plugins: PluginChange = field(default_factory=PluginChange)
     # "host:port" of each of its AMQP listeners, as a command that runs inside the cluster reaches it.
     addresses: Mapping[str, str] = field(default_factory=dict)
+    has_data_to_copy: bool = False  # its restart brings its data to another directory or host
+    changes_host: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,10 +135,13 @@ class Intent:
     # The secrets that are being rotated, each with the fingerprint of its new value. An interrupted `rotate`
     # continues with these values instead of generating others.
     rotating: Mapping[str, str] = field(default_factory=dict)
+    # On Swarm, the members that change their host, each with the ids of the hosts that may have a copy of its data.
+    moving: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def as_text(self) -> str:
         """Return the intent as JSON, or "" if there is nothing to store."""
-        return "" if self == Intent() else json.dumps(asdict(self), sort_keys=True)
+        record = {key: value for key, value in asdict(self).items() if value or key != "moving"}
+        return "" if self == Intent() else json.dumps(record, sort_keys=True)
 
     @classmethod
     def from_text(cls, text: str) -> "Intent":
@@ -147,7 +152,8 @@ class Intent:
         try:
             stored = parse_json(text)
             underway = {name: Underway.from_json(record) for name, record in stored["underway"].items()}
-            return cls(dict(stored["restart"]), underway, bool(stored["spread"]), dict(stored.get("rotating", {})))
+            intent = cls(dict(stored["restart"]), underway, bool(stored["spread"]), dict(stored.get("rotating", {})))
+            return replace(intent, moving={name: list(hosts) for name, hosts in stored.get("moving", {}).items()})
         except (ValueError, KeyError, TypeError, AttributeError):
             return cls()
 
@@ -332,6 +338,9 @@ class Platform(Protocol):
 
     def remember(self, intent: Intent) -> None:
         """Store the intent, so that `observe` returns it from now on, on any machine."""
+
+    def copy_ahead(self, name: str, say: Say) -> None:
+        """Copy most of the data of a seat that `has_data_to_copy` while its member serves. `deploy` copies the rest."""
 
     def deploy(self, names: Sequence[str]) -> None:
         """Deploy these members and companions as they are wanted. A member that runs is restarted in any case.

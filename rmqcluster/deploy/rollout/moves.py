@@ -69,6 +69,13 @@ class Deploy:
 
 
 @dataclass(frozen=True, slots=True)
+class CopyAhead:
+    """Copy most of this member's data to its new place, so that its restart takes little longer than any other."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class Undeploy:
     """Stop these members or companions for good, and keep their data."""
 
@@ -96,7 +103,7 @@ class Define:
     arguments: tuple[str, ...]  # the options for `provision`
 
 
-NextMove = Await | Failing | Remember | Deploy | Undeploy | Invoke | Install | Define
+NextMove = Await | Failing | Remember | CopyAhead | Deploy | Undeploy | Invoke | Install | Define
 SPREAD = Invoke(("rebalance", "--replicas", "--yes"))
 ENABLE_FLAGS = Invoke(("finalize", "--keep-mnesia", "--yes"))
 
@@ -122,7 +129,7 @@ def last_move(o: Observed) -> NextMove | None:
     """
     if o.survey.unsettled or not all(seat.runs for seat in o.deployment.seats if seat.deployed):
         return _failing(o) or Await(_progress(o.deployment.seats) or o.survey.unsettled)
-    remaining_intent = Intent(spread=o.deployment.intent.spread, rotating=o.deployment.intent.rotating)
+    remaining_intent = replace(o.deployment.intent, restart={}, underway={})
     return None if o.deployment.intent == remaining_intent else Remember(remaining_intent)
 
 
@@ -180,9 +187,16 @@ def _unprovisioned(o: Observed) -> Await | None:
     return Await(o.survey.lacking or "the brokers have not confirmed the new passwords yet")
 
 
-def _repair(o: Observed, step: Step, _done: list[NextMove]) -> NextMove:
+def _repair(o: Observed, step: Step, done: list[NextMove]) -> NextMove:
     """Record the state of the step's members, and then restart them all at once, without draining them."""
-    return _begin(o, [o.deployment.seat(name) for name in step.names]) or Deploy(step.names)
+    seats = [o.deployment.seat(name) for name in step.names]
+    return _copy_ahead(seats, done) or _begin(o, seats) or Deploy(step.names)
+
+
+def _copy_ahead(seats: Iterable[Seat], done: list[NextMove]) -> CopyAhead | None:
+    """Return the copy that is due before these members stop, or None."""
+    copies = (CopyAhead(seat.name) for seat in seats if seat.has_data_to_copy and seat.runs)
+    return next((copy for copy in copies if copy not in done), None)
 
 
 def _flags(o: Observed, _step: Step, _done: list[NextMove]) -> NextMove:
@@ -207,8 +221,8 @@ def _restart(o: Observed, step: Step, done: list[NextMove]) -> NextMove:
     # The edit may be what ends the alarm, so it cannot wait for those replicas. The drain still checks every queue.
     if o.survey.alarm_withholds_replicas and seat.differences:
         o = replace(o, survey=replace(o.survey, lacking=""))
-    waiting = _not_whole(o) or _unchecked(o, seat)
-    return waiting or _begin(o, [seat]) or (drain(seat) if needs_drain else Deploy(step.names))
+    preparation = _not_whole(o) or _unchecked(o, seat) or _copy_ahead([seat], done)
+    return preparation or _begin(o, [seat]) or (drain(seat) if needs_drain else Deploy(step.names))
 
 
 def _unchecked(o: Observed, seat: Seat) -> Await | None:
@@ -350,7 +364,7 @@ def _begin(o: Observed, seats: list[Seat]) -> Remember | None:
             # After a rollback, it must still be able to open its volume and to talk to its peers.
             is_compatible = keeps_version and COOKIE not in seat.secrets and not seat.together
             could_start = (member.ready or before.reversible) and not o.deployment.has_expired_certificate
-            reversible = is_changed and is_compatible and could_start
+            reversible = is_changed and is_compatible and could_start and not seat.changes_host
             record = Underway(seat.revision, seat.instance, member.instance, reversible, before.joins)
             baseline = before.logins or logins.baseline(o, seat)  # a second attempt is held to the same standard
             record = publishing.with_baseline(o, seat, record, before)

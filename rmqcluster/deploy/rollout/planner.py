@@ -199,6 +199,8 @@ def _restart(o: Observed, seat: Seat, member_count: int) -> Step:
     name = f"{seat.name} (the master)" if seat.node == o.survey.master and member_count > 1 else seat.name
     if member_count < REDUNDANT:
         return Step(StepKind.RESTART, (seat.name,), f"restart {name}", Consent.OUTAGE)
+    if seat.changes_host:
+        return Step(StepKind.RESTART, (seat.name,), f"copy the data, then drain, move and catch up {name}")
     return Step(StepKind.RESTART, (seat.name,), f"drain, restart and catch up {name}")
 
 

@@ -58,6 +58,7 @@ from rmqcluster.broker.node.boot import RabbitProcess
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.broker.node.move_mark import refuse_marked
 from rmqcluster.broker.node.shortage import find_shortage
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.broker.workload.sampler import Sampler
@@ -206,6 +207,7 @@ def _supervise(
     instance = uuid.uuid4().hex
     volume = DataVolume(settings)
     volume.create_directory()
+    refuse_marked(settings.paths.mnesia_base)
     volume.read()  # an invalid marker is reported before anything starts
     children = Children(adopt_orphans=True)
     lock = DirectoryLock(volume.state_dir, instance)
@@ -215,6 +217,7 @@ def _supervise(
         stack.callback(lock.close)
         stack.callback(http.stop)
         lock_directory(settings, journal, wakeup, lock, http)
+        refuse_marked(settings.paths.mnesia_base)  # a move may have held the lock until now
         volume.prepare()
         disk = volume.read()
         # When a cluster is adopted, its old broker may still be running. No supervisor started it, so it holds no

@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from rmqcluster.cli import main
-from rmqcluster.deploy.hosts import data_directory, layout, ssh
-from rmqcluster.deploy.hosts.data_directory import MARK, DataDirectory
+from rmqcluster.deploy.hosts import layout, ssh
+from rmqcluster.deploy.relocation.data_directory import MARK, DataDirectory
 from rmqcluster.errors import ExitCode
 from tests.deploy.hosts.mock_hosts import THREE, MockConnection
 

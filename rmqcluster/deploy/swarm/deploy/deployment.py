@@ -65,6 +65,7 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
     volumes = volume_edits.check(engine, prepared, services)
     images = image_presence.check(engine, prepared, services)
     swarm_refusals = tuple(refusals.refusals(prepared, services, inside))
+    moves = platform.moves.plan() if platform.moves and not images.problems else RolloutPlan()
     basic_plan = Observer(platform, remove_leftovers=remove_leftovers).plan()
     validated = validation.Validated()
     if any(step.kind is StepKind.DEFINE or set(step.names) & set(MEMBERS) for step in basic_plan.steps):
@@ -72,13 +73,26 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
     image_warnings = image_changes.unbuilt(prepared.member_image, prepared.given.variables)
     return replace(
         basic_plan,
-        refusals=(*validated.problems, *swarm_refusals, *volumes.problems, *images.problems, *basic_plan.refusals),
-        afterwards=(*basic_plan.afterwards, *(tls_stages.notes(project.tls, services) if basic_plan.steps else ())),
+        differences=(*basic_plan.differences, *moves.differences),
+        refusals=(
+            *validated.problems,
+            *swarm_refusals,
+            *volumes.problems,
+            *images.problems,
+            *moves.refusals,
+            *basic_plan.refusals,
+        ),
+        afterwards=(
+            *basic_plan.afterwards,
+            *moves.afterwards,
+            *(tls_stages.notes(project.tls, services) if basic_plan.steps else ()),
+        ),
         warnings=(
             *image_warnings,
             *validated.warnings,
             *volumes.warnings,
             *images.warnings,
+            *moves.warnings,
             *(() if services else new_hosts.memory_warnings(prepared.stack, engine.nodes())),
             *basic_plan.warnings,
             *_strays(prepared, services),
@@ -121,6 +135,7 @@ def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous
     engine = inside.engine
     stack_name = prepared.project.stack
     stack = prepared.stack
+    platform.clear_moves()
     platform.note_schedulers()
     platform.probe.close()  # the probe's container has mounted secrets and configs, which may be removed below
     platform.await_companions(

@@ -41,6 +41,7 @@ from rmqcluster.deploy.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS
 from rmqcluster.deploy.swarm.compose import by_hand, stack_file
 from rmqcluster.deploy.swarm.deploy import changes, credentials, refusals, rotation
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, REDIS
+from rmqcluster.deploy.swarm.deploy.member_moves import MemberMoves
 from rmqcluster.deploy.swarm.deploy.up import Prepared
 from rmqcluster.deploy.swarm.engine import containers, specs
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
@@ -107,6 +108,7 @@ class SwarmPlatform:
         self._last_version = cache(partial(image_facts.last_version, engine, stack, prepared.stack if prepared else {}))
         self.deployed: set[str] = set()  # the services that this command has deployed
         self.guard: Callable[[], None] = lambda: None
+        self.moves = MemberMoves(engine, prepared, self._intent, self.remember) if prepared else None
         services = engine.services(stack)
         members = [name for name in MEMBERS if name in self._wanted or name in services]
         environment = {MEMBERS_VARIABLE: ",".join(map(_node_name, members))}
@@ -126,9 +128,8 @@ class SwarmPlatform:
             raise OperationRefused(f"stack {self._stack} was removed in the meantime. Type:  {UP}")
         self._had_members = has_members
         hosts = {node.id: node.name for node in self._engine.nodes()}
-        intent_config = specs.find_config(self._engine, f"{self._stack}_change")
         seats = tuple(self._seat(name, services.get(name), hosts) for name in MEMBERS)
-        intent = Intent.from_text(specs.labels_of(intent_config).get(INTENT_LABEL, "")) if intent_config else Intent()
+        intent = self._intent()
         due_credentials = self._due_credentials(services, seats, intent)
         companions = self._companions(services, due_credentials) if prepared else ()
         has_proxy = PROXY in services and services[PROXY].is_proxy
@@ -192,6 +193,10 @@ class SwarmPlatform:
             with docker_errors():
                 self._engine.api.create_config(name, b"an unfinished change: see the labels\n", labels=labels)
 
+    def copy_ahead(self, name: str, say: Say) -> None:
+        assert self.moves is not None
+        self.moves.copy_ahead(name, say)
+
     def deploy(self, names: Sequence[str]) -> None:
         """Deploy these services as they are wanted, and wait until Redis and PostgreSQL run if they are among them.
 
@@ -199,6 +204,7 @@ class SwarmPlatform:
         """
         self.guard()
         engine = self._engine
+        moved = [name for name in names if self.moves and self.moves.complete(name)]
         before = self._engine.services(self._stack)
         for name in names:
             self._ignore_tasks(name, before.get(name))
@@ -212,7 +218,7 @@ class SwarmPlatform:
         for name, new in engine.services(self._stack).items():
             old = before.get(name) if name in names and name in MEMBERS else None
             if old and new.template == old.template:
-                is_moving = name in replaced_tasks and new.constraints != old.constraints
+                is_moving = (name in replaced_tasks or name in moved) and new.constraints != old.constraints
                 if not is_moving:
                     engine.force(new)
         self.deployed.update(names)
@@ -257,6 +263,15 @@ class SwarmPlatform:
         long_running = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
         long_running += [name for name in names if stack_file.role(self._wanted[name]) == PROXY_ROLE]
         await_running(self._engine, self._stack, long_running, RUN_SECONDS, self._say, self._old_tasks)
+
+    def clear_moves(self) -> None:
+        """Delete the copies that members have left behind on other hosts."""
+        if self.moves:
+            self.moves.clear(self._say)
+
+    def _intent(self) -> Intent:
+        record = specs.find_config(self._engine, f"{self._stack}_change")
+        return Intent.from_text(specs.labels_of(record).get(INTENT_LABEL, "")) if record else Intent()
 
     def _source(self, arguments: Sequence[str]) -> tuple[str, str]:
         """Return the member to copy the probe from, and a text that changes with its secrets or TLS stage.
@@ -345,11 +360,14 @@ class SwarmPlatform:
         newest = tasks[0] if tasks else None
         environment = dict(line.partition("=")[::2] for line in _container(service).get("Env") or ())
         size = environment.get("RMQCLUSTER_SIZE", "")
+        changes_host = self.moves is not None and self.moves.is_due(name)
         return Seat(
             name,
             _node_name(name),
             wanted,
             deployed=True,
+            has_data_to_copy=changes_host,
+            changes_host=changes_host,
             runs=newest is not None and newest.runs,
             revision=hashlib.sha256(repr((service.template, service.constraints)).encode()).hexdigest()[:12],
             instance=newest.id if newest else "",
@@ -521,13 +539,13 @@ class Probe(ExitStack):
         self._lock = threading.Lock()
 
     def take_over(self) -> None:
-        """Remove the probe of a rollout that was killed, together with any command that still runs in it.
+        """Remove the probe of a rollout that was killed, with any command that still runs in it, and its copying jobs.
 
         Call this only while holding the stack's lock. From now on, this probe is labelled as a rollout's too.
         """
         self._label = OF_ROLLOUT
         for service_id, stands_for in containers.one_shots(self._engine, self._stack).items():
-            if stands_for == OF_ROLLOUT:
+            if stands_for in (OF_ROLLOUT, containers.OF_MOVE):
                 with suppress(Missing):
                     self._engine.remove_service(service_id)
 

@@ -39,6 +39,7 @@ COOKIE_KEY = "rabbitmq_erlang_cookie"
 ACCEPT_SECONDS = 6.0  # a host that has not accepted a task by then is taken to be silent
 NOBODY = "65534"
 ALL_HOSTS = "hosts"  # the value of ONE_SHOT_LABEL on a job, which stands in for no service
+OF_MOVE = "move"  # the same on a job that copies a member's data
 READABLE_LOG = {"type": "json-file"}  # a log driver that can be read back, whatever the engine's default is
 
 
@@ -343,6 +344,21 @@ def lines_from_networks(
         )
 
 
+def move_job(
+    engine: Engine, stack: str, node: str, container: Mapping[str, Any], networks: Sequence[Mapping[str, Any]]
+) -> AbstractContextManager[str]:
+    """Return a context manager that runs this container once on one host, and yields its service id."""
+    template = {
+        "ContainerSpec": {"Healthcheck": {"Test": ["NONE"]}, "StopSignal": "SIGKILL", **container},
+        "Networks": list(networks),
+        "RestartPolicy": {"Condition": "none"},
+        "Placement": {"Constraints": [f"node.id == {node}"]},
+        "LogDriver": {"Name": READABLE_LOG["type"]},
+    }
+    mode = docker.types.ServiceMode("replicated", 1)
+    return _temporary_service(engine, stack, OF_MOVE, template, mode, docker.types.EndpointSpec(mode="dnsrr"))
+
+
 def _job(
     engine: Engine,
     stack: str,
@@ -431,7 +447,7 @@ def _clear_leftovers(engine: Engine, stack: str) -> None:
     Jobs are kept, because another command may still want to read their outcome.
     """
     for service_id, stands_for in one_shots(engine, stack).items():
-        tasks = engine.tasks(service_id) if stands_for != ALL_HOSTS else ()
+        tasks = engine.tasks(service_id) if stands_for not in (ALL_HOSTS, OF_MOVE) else ()
         if tasks and all(task.is_over for task in tasks):
             with suppress(Missing):
                 engine.remove_service(service_id)

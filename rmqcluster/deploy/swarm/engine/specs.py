@@ -43,6 +43,13 @@ def roll_back(engine: Engine, service_id: str) -> None:
     _update(engine, "services", service, service["Spec"], rollback="previous")
 
 
+def scale(engine: Engine, service_id: str, replicas: int) -> None:
+    """Set the number of the service's tasks, as `docker service scale` does."""
+    with docker_errors():
+        service = engine.api.inspect_service(service_id)
+    _update(engine, "services", service, {**service["Spec"], "Mode": {"Replicated": {"Replicas": replicas}}})
+
+
 def resume(engine: Engine, service_id: str) -> None:
     """Resume a service's paused update, by sending an update that changes nothing. Any update ends the pause."""
     with docker_errors():

@@ -1,0 +1,53 @@
+"""Runs the program of a move between hosts as a child of a host's agent."""
+
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import rmqcluster
+from rmqcluster.base.config import table
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.process.privileges import BROKER_USER
+from rmqcluster.deploy.hosts import layout
+from rmqcluster.deploy.relocation.transfer import Progress, python_arguments
+
+TAIL_BYTES = 64 * 1024
+
+
+class TransferProcess(ExitStack):
+    """The running program, for the member with these settings and as `owner`. Closing it kills the program."""
+
+    def __init__(self, settings: Settings, owner: tuple[int, int], arguments: Sequence[str]) -> None:
+        super().__init__()
+        identity = {
+            table.NODENAME.name: settings.node,
+            table.MNESIA_BASE.name: str(settings.paths.mnesia_base),
+            table.BROKER_HOME.name: str(settings.paths.home),
+        }
+        user, group = owner
+        is_other_user = user != os.getuid()
+        self._output = self.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - closed with this stack
+        self._process = self.enter_context(
+            subprocess.Popen(
+                [sys.executable, "-s", "-P", *python_arguments(identity, arguments)],
+                env={**layout.ENVIRONMENT, "PYTHONPATH": str(Path(rmqcluster.__file__).parents[1])},
+                cwd="/",
+                stdin=subprocess.DEVNULL,
+                stdout=self._output,
+                stderr=self._output,
+                user=user,
+                group=group,
+                extra_groups=os.getgrouplist(BROKER_USER, group) if is_other_user else None,
+            )
+        )
+        self.callback(self._process.kill)
+
+    def progress(self) -> Progress:
+        code = self._process.poll()
+        descriptor = self._output.fileno()
+        tail = os.pread(descriptor, TAIL_BYTES, max(0, os.fstat(descriptor).st_size - TAIL_BYTES))
+        return Progress(code, tail.decode(errors="replace").strip().rpartition("\n")[2])

@@ -1,0 +1,127 @@
+"""Runs the ends of a move on their hosts, from the operator's machine. A platform provides each `End`."""
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from dataclasses import dataclass
+from enum import StrEnum, auto
+from typing import Protocol
+
+from rmqcluster.base.retry import Retry, changes
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import Say, printable
+from rmqcluster.deploy.relocation.copies import DataCopy
+from rmqcluster.errors import CommandFailed
+
+MODULE = "rmqcluster.deploy.relocation"
+POLL_SECONDS = 0.3
+STALL_SECONDS = 900.0  # longer than the ends wait for each other, since they know the cause
+FAILURE_SECONDS = 3.0  # for the other end to fail too, which may name the cause
+
+
+class Action(StrEnum):
+    """What the program does on a host."""
+
+    INSPECT = auto()
+    SEND_AHEAD = auto()
+    HAND_OVER = auto()
+    RECEIVE = auto()
+    RELEASE = auto()
+    DISCARD = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The state of the program on one host."""
+
+    code: int | None = None  # None while it runs
+    last_line: str = ""
+
+
+class End(Protocol):
+    """One host, on which the program can run with the member's data."""
+
+    @property
+    def name(self) -> str: ...
+
+    def running(self, arguments: Sequence[str], key: bytes) -> AbstractContextManager[Callable[[], Progress]]:
+        """Start the program, yield a function that reports on it, and end it afterwards.
+
+        Unless `key` is empty, the name of a file with it is added to the arguments.
+        """
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """The way of the data. The sender connects to `address`, and the receiver listens on `listen`, or everywhere."""
+
+    source: End
+    target: End
+    address: str
+    port: int
+    listen: str = ""
+
+
+def python_arguments(identity: Mapping[str, str], arguments: Sequence[str]) -> list[str]:
+    """Return the arguments with which Python runs the program."""
+    return ["-m", MODULE, json.dumps(identity), *arguments]
+
+
+def run(end: End, action: Action, *arguments: str) -> str:
+    """Run the program on one host, and return its last line. Raises CommandFailed."""
+    with end.running((action, *arguments), b"") as report:
+        return _follow({end.name: report}, lambda _: None)[end.name].last_line
+
+
+def inspect(end: End) -> DataCopy:
+    """Return what a host has of the member's data. Raises CommandFailed."""
+    line = run(end, Action.INSPECT)
+    try:
+        return DataCopy.from_json(parse_json(line))
+    except (ValueError, KeyError, TypeError):
+        raise CommandFailed(f"{end.name}: its report did not arrive. Try again") from None
+
+
+def send(route: Route, action: Action, say: Say) -> None:
+    """Copy the data with `SEND_AHEAD` or `HAND_OVER`, and pass the progress to `say`. Raises CommandFailed."""
+    from rmqcluster.deploy.pki import issuing  # the hosts have no `cryptography`
+
+    key = issuing.new_shared_key().as_pem()
+    port = str(route.port)
+    with ExitStack() as ends:
+        receiver = ends.enter_context(route.target.running((Action.RECEIVE, route.listen, port), key))
+        sender = ends.enter_context(route.source.running((action, route.address, port), key))
+        _follow({route.source.name: sender, route.target.name: receiver}, say)
+
+
+def _follow(reports: Mapping[str, Callable[[], Progress]], say: Say) -> dict[str, Progress]:
+    """Wait until the program has succeeded on all hosts, for as long as the first one reports progress."""
+    first = next(iter(reports))
+    states = dict.fromkeys(reports, Progress())
+    tell = changes(say)
+    has_advanced = False
+
+    def poll() -> None:
+        nonlocal has_advanced
+        before = states[first]
+        states.update({name: report() for name, report in reports.items() if states[name].code is None})
+        has_advanced = states[first] != before
+        if states[first].code is None:
+            tell(states[first].last_line)
+
+    def has_ended(_: None) -> bool:
+        return all(state.code is not None for state in states.values())
+
+    def has_failed() -> bool:
+        return any(state.code for state in states.values())
+
+    Retry(STALL_SECONDS, POLL_SECONDS, has_advanced=lambda: has_advanced).until(
+        poll, lambda _: has_ended(None) or has_failed()
+    )
+    if has_failed():
+        Retry(FAILURE_SECONDS, POLL_SECONDS).until(poll, has_ended)
+        failures = (f"{name}: {printable(state.last_line, 400)}" for name, state in states.items() if state.code)
+        raise CommandFailed("; ".join(failures))
+    if not has_ended(None):
+        raise CommandFailed(f"{first}: no progress for {STALL_SECONDS:g} s")
+    return states
