@@ -79,7 +79,7 @@ def load(
     hostname = hostname or socket.gethostname()
     node = _node(reader, hostname)
     variables.check(reader, node, hostname)
-    accounts = _accounts(reader)
+    accounts = read_accounts(reader)
     tls = _tls(reader)
     settings = reader.filled(
         Settings,
@@ -252,7 +252,7 @@ def _paths(reader: Reader) -> Paths:
     return replace(paths, home=reader.optional(table.BROKER_HOME) or paths.mnesia_base.parent)
 
 
-def _accounts(reader: Reader) -> tuple[Account, ...]:
+def read_accounts(reader: Reader) -> tuple[Account, ...]:
     """Return the configured accounts, and check that no two have the same name."""
     accounts: dict[str, Account] = {}
     for row in accounts_in(reader.values):

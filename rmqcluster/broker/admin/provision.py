@@ -11,7 +11,8 @@ is *withheld* until the operator agrees, or until it would discard none.
 Definitions can also be applied without a restart, so the members' own files may be older than those in force. The
 record therefore keeps the applied definitions too (`Applied`), with the fingerprints of the files that they supersede.
 A superseded file is *held* if some member has had it ever since the last apply. If all members have a file that is not
-held, the operator has gone back to it, and it comes into force again.
+held, the operator has gone back to it, and it comes into force again. The same goes for the applications' accounts;
+see `application_choice.py`.
 """
 
 import time
@@ -22,9 +23,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.base.config.applications import with_applications
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.config.signatures import signer
 from rmqcluster.broker.admin import discards, record_store
+from rmqcluster.broker.admin.application_choice import ApplicationChoice, from_request
 from rmqcluster.broker.admin.comparison_schedule import ComparisonSchedule
 from rmqcluster.broker.admin.definitions_comparison import Compared as Compared
 from rmqcluster.broker.admin.definitions_comparison import Complete as Complete
@@ -40,12 +43,13 @@ from rmqcluster.broker.admin.row_writer import RowWriter, naming
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.definitions import applied, leftovers, live, rows, wanted_rows
 from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
+from rmqcluster.broker.definitions.applied_applications import AppliedApplications
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, is_lasting
 from rmqcluster.broker.definitions.desired import PARAMETER, wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.reading import Definitions, compacted
 from rmqcluster.broker.node.ctl import Ctl
-from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
+from rmqcluster.cluster.core.differences import MemberFiles, covered_parts, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused
@@ -59,10 +63,11 @@ class Provisioner:
 
     It implements the supervisor's `Commands` protocol, mostly by passing on methods of `acts`, which runs RabbitMQ's
     tools. The methods are slow, so call them from a worker thread. `complete` adds to a file's definitions what the
-    settings call for.
+    settings call for, and `completing` returns such a function for the settings with other applications.
 
     `stamp` is the hash of all that this member wants provisioned. `origin` is a hash of the same without the
-    definitions file, followed by that file's fingerprint.
+    definitions file, followed by that file's fingerprint. `applications` is a hash of the settings without the
+    applications' accounts, followed by the fingerprint of those.
     """
 
     def __init__(
@@ -72,19 +77,27 @@ class Provisioner:
         acts: Ctl,
         complete: Complete = lambda definitions: definitions,
         *,
+        completing: Callable[[Settings], Complete] | None = None,
         sleep: Callable[[float], None] = time.sleep,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._settings = settings
         self._ctl = acts
-        self._complete = complete
+        self._completing = completing or (lambda _: complete)
         self._source = DefinitionsSource(definitions, settings.quorum_vhosts)
         self._file_fingerprint = self._source.fingerprint
         self._settings_hash = wanted_stamp(settings, complete(None))[:16]
         self.stamp = wanted_stamp(settings, complete(definitions))
         self.origin = f"{self._settings_hash}-{self._file_fingerprint}"
+        self._choice = ApplicationChoice(settings)
+        rest = with_applications(settings, ())
+        self._rest_hash = wanted_stamp(rest, self._completing(rest)(None))[:16]
+        self.applications = f"{self._rest_hash}-{self._choice.fingerprint}"
         # Assume that this is the only member, until the supervisor replaces `members`.
         only_me = MemberFiles(frozenset({self._settings_hash}), frozenset({self._file_fingerprint}), are_all=True)
+        only_me = only_me._replace(
+            rest=frozenset({self._rest_hash}), applications=frozenset({self._choice.fingerprint})
+        )
         self.members: Callable[[], MemberFiles] = lambda: only_me
         # Gets the defined queues, as "vhost name", that were deleted and are about to be declared again.
         self.on_deleted_queues: Callable[[tuple[str, ...]], None] = lambda _: None
@@ -170,9 +183,9 @@ class Provisioner:
 
     def provision(self, cluster_id: str) -> None:
         """Import the rows that were edited or lost, and update the record. Raises CommandFailed; then run it again."""
-        comparison = self._compare_in_force()
-        last_applied = comparison.last_applied
         members = self.members()
+        comparison = self._compare_in_force(members)
+        last_applied = comparison.last_applied
         uses_own_file = comparison.source is self._source
         held: tuple[str, ...] = ()
         if last_applied and (not uses_own_file or last_applied.files[0] == self._file_fingerprint):
@@ -181,10 +194,14 @@ class Provisioner:
             files = last_applied.files
         else:
             files = applied.lineage(self._file_fingerprint, last_applied, held)
-        stamp = stamp_wanted(self.stamp, self.origin, *applied.stamp_in(comparison.record))
+        head = {"cluster_id": cluster_id, "stamp": self._stamp_wanted(comparison.record)}
         self._withheld = comparison.to_withhold(self._counter())
         changes = [change for change in comparison.changes() if change.key not in self._withheld]
-        self._reconcile(comparison, {"cluster_id": cluster_id, "stamp": stamp}, files, held, changes)
+        self._reconcile(comparison, head, files, held, changes, self._choice.to_record(comparison.record, members))
+
+    def _stamp_wanted(self, record: Mapping[str, Any]) -> str:
+        stamp, covers = applied.stamp_in(record)
+        return stamp_wanted(self.stamp, self.origin, stamp, covers, self.applications)
 
     def apply(self, request: str) -> str:
         """Apply the definitions that a command has handed to this broker under the name `request`; return a summary.
@@ -197,15 +214,26 @@ class Provisioner:
         members = self.members()
         if not isinstance(handover, dict) or handover.get("name") != request:
             raise OperationRefused("the definitions have not reached the monitor's broker: type the command again")
-        if members.settings - {self._settings_hash}:
+        handed_applications = from_request(handover)
+        # Members may differ in their applications if the request has the wanted ones, or the record covers them all.
+        broker = read_live(self._ctl)
+        record = broker.parameter(PARAMETER)
+        recorded = self._choice.recorded(record)
+        accepted = members.applications if handed_applications is not None else recorded and recorded.fingerprints
+        differ_in_applications = members.rest == {self._rest_hash} and members.applications <= set(accepted or ())
+        if members.settings - {self._settings_hash} and not differ_in_applications:
             raise OperationRefused("the members differ in their settings or release: finish that change first")
         definitions = handover["definitions"] and compacted(handover["definitions"])
         source = DefinitionsSource(definitions, tuple(handover["quorum_vhosts"]))
+        if handed_applications is None:
+            settings = self._choice.in_force(record, members)
+        else:
+            settings = with_applications(self._settings, handed_applications)
         try:
-            operator_files.check_needs(Path("the definitions"), source.definitions, self._settings)
+            operator_files.check_needs(Path("the definitions"), source.definitions, settings)
         except ConfigurationError as error:
             raise OperationRefused(str(error)) from error
-        comparison = compared(read_live(self._ctl), source, self._settings, self._complete)
+        comparison = compared(broker, source, settings, self._completing(settings))
         last_applied = comparison.last_applied
         (stamp, origins) = applied.stamp_in(comparison.record)
         if last_applied is None:
@@ -217,13 +245,17 @@ class Provisioner:
         changes = comparison.changes(agreed)
         # The command has checked this too, but messages may have arrived since, or it is of an earlier release.
         discards.check_agreed(comparison.discards(changes, self._counter()), handover.get("may_discard", ()))
-        covers_our_settings = any(origin.startswith(self._settings_hash) for origin in origins)
+        covers_our_settings = any(self._settings_hash in origin or self._rest_hash in origin for origin in origins)
         head = {
             "cluster_id": comparison.record.get("cluster_id"),
             "stamp": stamp if covers_our_settings else self.stamp,
         }
         files = applied.lineage(source.fingerprint, last_applied, held)
-        after = self._reconcile(comparison, head, files, held, changes)
+        if handed_applications is None:
+            applications = self._choice.to_record(record, members)
+        else:
+            applications = self._choice.after_apply(handed_applications, comparison.wanted, record, members)
+        after = self._reconcile(comparison, head, files, held, changes, applications)
         remaining = {(difference.key, difference.action) for difference in after.differences}
         done = Counter(
             difference.action
@@ -269,7 +301,7 @@ class Provisioner:
         existing = report.provisioned[1] | self._compared_leftovers
         return [] if self._wanted_things is None else leftovers.beyond(existing, self._wanted_things)
 
-    def _compare_in_force(self) -> Compared:
+    def _compare_in_force(self, members: MemberFiles | None = None) -> Compared:
         """Read the broker, and compare it with the definitions in force.
 
         These are the ones in the record if they supersede this member's file, and that file otherwise. A record without
@@ -278,9 +310,10 @@ class Provisioner:
         broker = read_live(self._ctl)
         record = broker.parameter(PARAMETER)
         recorded_source = self._superseding_source(record)
+        settings = self._choice.in_force(record, members or self.members())
 
         def against(source: DefinitionsSource) -> Compared:
-            return compared(broker, source, self._settings, self._complete, self.stamp)
+            return compared(broker, source, settings, self._completing(settings), self.stamp)
 
         if recorded_source is None:
             return against(self._source)
@@ -313,8 +346,8 @@ class Provisioner:
             if section == "queues" and key not in converting
         )
         self._required_queues = frozenset(f"{row['vhost']} {row['name']}" for row in queues if is_lasting(row))
-        stamp, origins = applied.stamp_in(comparison.record)
-        if stamp != stamp_wanted(self.stamp, self.origin, stamp, origins):
+        stamp, _ = applied.stamp_in(comparison.record)
+        if stamp != self._stamp_wanted(comparison.record):
             self._findings = QueueReport()
             self._wanted_things = None
             return
@@ -326,6 +359,7 @@ class Provisioner:
             not last_applied
             or (uses_own_file and last_applied.files[0] != self._file_fingerprint)
             or last_applied.still_held(self.members()) != last_applied.held
+            or self._choice.to_record(comparison.record, self.members()) != self._choice.recorded(comparison.record)
             or record_store.has_wrong_form(comparison.broker, self.members())
         )
         lost = [
@@ -371,11 +405,12 @@ class Provisioner:
         files: tuple[str, ...],
         held: tuple[str, ...],
         changes: Sequence[RowDifference],
+        applications: AppliedApplications | None,
     ) -> Compared:
         """Make these of the `changes` that `comparison` calls for, write the record, and return what still differs.
 
-        `head` has the record's cluster id and stamp. `files` and `held` become the fields of `Applied` with those
-        names. An edit that is left out stays pending.
+        `head` has the record's cluster id and stamp. `files`, `held` and `applications` become the fields of
+        `Applied` with those names. An edit that is left out stays pending.
         """
         to_import = [change for change in changes if change.action is not Action.REMOVE]
         to_remove = [change for change in changes if change.action is Action.REMOVE]
@@ -399,13 +434,14 @@ class Provisioner:
         unwanted = [difference for difference in after.differences if difference.cause is Cause.LEFTOVER]
         pending = tuple(dict.fromkeys(difference.key for difference in unmet if difference.cause is Cause.EDIT))
         source = comparison.source.sealed(self._settings.cookie)
-        now_applied = Applied(
-            source, files, held, comparison.wanted.digests, pending, tuple(difference.key for difference in unwanted)
-        )
+        left = tuple(difference.key for difference in unwanted)
+        now_applied = Applied(source, files, held, comparison.wanted.digests, pending, left, applications)
         provisioned_things = comparison.wanted.things.union(
             filter(None, (wanted_rows.thing(difference.section, difference.row) for difference in unwanted))
         )
         origins = [f"{self._settings_hash}-{file}" for file in files]
+        if applications:
+            origins = covered_parts(self._rest_hash, files, applications.fingerprints)
         fields = now_applied.as_fields(signer(self._settings, PARAMETER) if comparison.is_trusted else None)
         record = {**head, "made": sorted(map(list, provisioned_things)), "covers": origins, **fields}
         record_store.write(self._ctl, after.broker, record, self.members())

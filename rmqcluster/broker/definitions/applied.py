@@ -26,6 +26,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import SIGNATURE, Signer
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.definitions import hashing, rows
+from rmqcluster.broker.definitions.applied_applications import AppliedApplications
 from rmqcluster.broker.definitions.reading import Definitions, compactor
 from rmqcluster.cluster.core.differences import MemberFiles
 from rmqcluster.errors import TooLarge
@@ -68,6 +69,7 @@ class Applied:
     digests: Mapping[str, str] = field(default_factory=dict)  # A wanted row with another digest has been edited.
     pending: tuple[str, ...] = ()  # edits that have not taken effect, such as a conversion
     left: tuple[str, ...] = ()  # leftovers: rows that were applied once, are no longer wanted, and still exist
+    applications: AppliedApplications | None = None  # None if the members' own accounts are in force
 
     def as_text(self) -> str:
         """Return this as compressed JSON in base64. Raises TooLarge if `read` would refuse it."""
@@ -119,15 +121,22 @@ def read(record: Mapping[str, Any], *, with_definitions: bool = True) -> Applied
         source = DefinitionsSource(definitions if with_definitions else None, tuple(stored["source"]["quorum_vhosts"]))
         files, held, pending, leftover_keys = (tuple(stored[name]) for name in ("files", "held", "pending", "left"))
         digests = dict(stored["digests"])
+        applications = AppliedApplications.from_json(stored["applications"]) if stored.get("applications") else None
     except (KeyError, TypeError, ValueError, zlib.error):
         return None
     texts = (*files, *held, *pending, *leftover_keys, *digests, *digests.values(), *source.quorum_vhosts)
     is_well_formed = bool(files) and all(isinstance(text, str) for text in texts)
-    return Applied(source, files, held, digests, pending, leftover_keys) if is_well_formed else None
+    return Applied(source, files, held, digests, pending, leftover_keys, applications) if is_well_formed else None
 
 
 def is_signed(record: Mapping[str, Any], signer: Signer) -> bool:
     return signer.has_signed(record.get("applied"), record.get(SIGNATURE))
+
+
+def applications_in(record: Mapping[str, Any], signer: Signer) -> AppliedApplications | None:
+    """Return the applications' accounts that the record has, or None if it has none or no valid signature."""
+    last_applied = read(record, with_definitions=False) if is_signed(record, signer) else None
+    return last_applied.applications if last_applied else None
 
 
 def stamp_in(record: object) -> tuple[str, tuple[str, ...]]:
@@ -139,7 +148,7 @@ def stamp_in(record: object) -> tuple[str, tuple[str, ...]]:
     fields = record if isinstance(record, Mapping) else {}
     stamp = fields.get("stamp")
     covers = fields.get("covers")
-    origins = tuple(map(str, covers[:FILES_MAX])) if isinstance(covers, list) else ()
+    origins = tuple(map(str, covers[: 2 * FILES_MAX])) if isinstance(covers, list) else ()
     return stamp if isinstance(stamp, str) else "", origins
 
 

@@ -15,7 +15,10 @@ from rmqcluster.base.config.secrets import verbatim
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_USER, monitor_password, password_hash
 from rmqcluster.broker.definitions import hashing, leftovers
+from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST
+from rmqcluster.broker.definitions.applied_applications import SealedPassword
 from rmqcluster.broker.definitions.reading import SHIPPED_VHOST, Definitions
+from rmqcluster.broker.definitions.rows import sealed
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT  # means "unlimited"
 
@@ -193,7 +196,10 @@ def with_hash(user: Mapping[str, object]) -> dict[str, object]:
 
 
 def _user(name: str, password: Secret, tags: tuple[str, ...], limits: Mapping[str, int]) -> dict[str, object]:
-    return {"name": name, "password": password.value, "tags": [*tags, leftovers.TAG], "limits": limits}
+    row = {"name": name, "tags": [*tags, leftovers.TAG], "limits": limits}
+    if isinstance(password, SealedPassword):
+        return {**sealed("users", row), PASSWORD_DIGEST: password.value}
+    return {**row, "password": password.value}
 
 
 def _with_our_tag(tags: object) -> list[str]:

@@ -107,7 +107,8 @@ def rotate(target: SshTarget, names: Sequence[str], options: PlanOptions, *, eve
 def _renew_certificates(fleet: HostFleet, options: PlanOptions, *, with_authority: bool) -> None:
     """Issue new certificates, or advance the CA's replacement. What would be refused is refused before that."""
     if options.only_plan:
-        say("New certificates are issued when this runs, and each member restarts. Besides that:", err=options.as_json)
+        effect = "each member restarts" if with_authority else "no broker restarts for them"
+        say(f"New certificates are issued when this runs, and {effect}. Besides that:", err=options.as_json)
         return
     with waiting_for("the checks", say):
         plan = HostsChange(fleet).plan()
@@ -166,7 +167,7 @@ def _contacted(target: SshTarget, *, lock: bool) -> HostFleet:
 
 def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: Mapping[str, str]) -> int:
     """Show the plan and, unless only that is wanted, get consent and roll it out. Return the exit code."""
-    change = HostsChange(fleet, reuse_secrets=options.reuse_secrets)
+    change = HostsChange(fleet, reuse_secrets=options.reuse_secrets, say=say)
     if redis_plan := change.redis_plan():
         code = rollout.show(redis_plan, options, unchanged="", where=target.name)
         if options.only_plan:

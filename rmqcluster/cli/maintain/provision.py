@@ -12,6 +12,7 @@ import click
 
 from rmqcluster.base.commands import Command
 from rmqcluster.base.config import files, parse
+from rmqcluster.base.config.applications import received
 from rmqcluster.base.text import Say
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.applied import DefinitionsSource
@@ -42,6 +43,7 @@ class Asked(ProvisionOptions):
 
     file: str | None
     quorum_vhosts: str | None
+    with_applications: bool = False
 
 
 @click.command()
@@ -65,6 +67,12 @@ class Asked(ProvisionOptions):
 @click.option("--no-conversion", is_flag=True, help="Refuse an edit that needs a queue to be converted.")
 @click.option("--no-discards", is_flag=True, help="Refuse a change of policies that would discard waiting messages.")
 @click.option("--prune", is_flag=True, help="Only remove leftover accounts, permissions, and empty, unused queues.")
+@click.option(
+    "--with-applications",
+    is_flag=True,
+    hidden=True,
+    help="With --file=-, read the applications' accounts from the first line of the input. `up` passes it.",
+)
 @operation_options()
 def provision(session: Session, mode: Mode, prune: bool, **options: object) -> int:
     """Compare the definitions file with the cluster, and apply it if you agree. No broker is restarted.
@@ -144,7 +152,8 @@ def _examine(session: Session, asked: Asked) -> planning.Examined:
         raise WrongArgument(f"--quorum-vhosts: give {allowed}") from None
     if asked.file == "-":
         content = files.read_stream(sys.stdin.buffer, "the standard input", reading.FILE_BYTES_MAX)
-        return planning.examine(session, planning.source_in(content, settings.vhost, quorum_vhosts))
+        applications, content = received(content) if asked.with_applications else (None, content)
+        return planning.examine(session, planning.source_in(content, settings.vhost, quorum_vhosts), applications)
     if asked.file:
         # This raises if the file is missing, which only the default file may be.
         files.read_bytes(path, reading.FILE_BYTES_MAX)

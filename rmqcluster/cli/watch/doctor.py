@@ -7,11 +7,14 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import cache, partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from rmqcluster.base.commands import STATUS, Advice, Here, from_member
+from rmqcluster.base.config import env_file, files
+from rmqcluster.base.config.applications import received, with_applications
 from rmqcluster.base.steps import split_steps, step_lines
 from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.broker.admin.statistics import read_despite_statistics
@@ -53,7 +56,7 @@ def _doctor_of_stack(
         with ended_in_order():
             manager = ManagerChecks(target)
             if not (findings := manager.run()):
-                return manager.forward(command_line(click.get_current_context()))
+                return manager.forward(command_line(click.get_current_context()), account)
     except EngineUnavailable as error:
         fix = Advice("see where its services run: ", STATUS, written_for=Here.shell)
         findings = [Finding("stack", Level.WRONG, str(error), fix)]
@@ -71,10 +74,22 @@ def _doctor_of_stack(
 @click.option(
     "--at", metavar="HOST:PORT", help="With --connect, connect to this broker. The default is this member's broker."
 )
+@click.option(
+    "--applications",
+    type=click.Path(path_type=Path),
+    hidden=True,
+    help="Read the applications' accounts from this file. A manager passes it, since a member may have older ones.",
+)
 @manager_options
 @command_options(on_stack=_doctor_of_stack)
 def doctor(
-    session: Session, manager: ManagerFacts, connect: bool, account: str | None, at: str | None, as_json: bool
+    session: Session,
+    manager: ManagerFacts,
+    connect: bool,
+    account: str | None,
+    at: str | None,
+    as_json: bool,
+    applications: Path | None = None,
 ) -> int:
     """Check settings, Redis, DNS, cookie, ports, clock and versions.
 
@@ -85,7 +100,11 @@ def doctor(
     try:
         checks = survey.by_topic()
         if connect:
-            checks["client"] = partial(doctor_checks.client, session.settings, account, at)
+            settings = session.settings
+            if applications:
+                accounts, _ = received(files.read_bytes(applications, env_file.BYTES_MAX))
+                settings = with_applications(settings, accounts)
+            checks["client"] = partial(doctor_checks.client, settings, account, at)
         findings = _print(map(_for_this_shell, as_they_come(checks, lambda: survey.seconds)), as_json)
     except ConfigurationError as error:
         fix = "correct the variable in the environment or .env"

@@ -3,11 +3,14 @@
 Importing this module needs Docker's SDK.
 """
 
+import os
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 
 from rmqcluster.base.commands import STATUS, Advice, Here
+from rmqcluster.base.config.applications import handed
 from rmqcluster.base.retry import changes
 from rmqcluster.cli.forwarding import has_terminal
 from rmqcluster.cli.terminal import say
@@ -17,6 +20,8 @@ from rmqcluster.deploy.swarm.deploy import overlay
 from rmqcluster.deploy.swarm.deploy.health import SWARM_ERROR, service_options, with_overlay
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable
+from rmqcluster.deploy.swarm.project import applications, wanted
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_run import SECONDS_VARIABLE
 from rmqcluster.operate.targets import stack_commands
@@ -64,8 +69,8 @@ class ManagerChecks:
         self._options = next(iter(with_overlay(alternatives, state)), [])
         return []
 
-    def forward(self, words: Sequence[str | stack_commands.SentFile]) -> int:
-        """Run this command line in a member's container, and return its exit code."""
+    def forward(self, words: Sequence[str | stack_commands.SentFile], account: str | None = None) -> int:
+        """Run this command line in a member's container, and return its exit code. It logs in as any `account`."""
         inside = self._target.inside
         # The start of a one-shot container is not counted: it is slow, but proves that this host is not cut off.
         seconds_left = max(MEMBER_SECONDS_MIN, self._waiting.seconds_left())
@@ -75,6 +80,21 @@ class ManagerChecks:
         # An earlier release in the container does not know these options, and fails even with --help.
         if options and inside.member("rmqcluster", "doctor", *options, "--help", seconds=seconds_left).code:
             options = []
+        if account and (sent := self._application(account)):
+            has_option = not inside.member("rmqcluster", "doctor", sent.prefix, "--help", seconds=seconds_left).code
+            words = [*words, sent] if has_option else words
         variables = {SECONDS_VARIABLE: f"{max(MEMBER_SECONDS_MIN, ends_at - time.monotonic()):.0f}"}
         terminal = has_terminal() and sys.stderr.isatty()
         return stack_commands.run_in(inside, container, [*words, *options], terminal=terminal, variables=variables)
+
+    def _application(self, account: str) -> stack_commands.SentFile | None:
+        """Return the applications' accounts in `.env` as an argument, if this is one of them.
+
+        A member has only those that it was started with.
+        """
+        with suppress(ConfigurationError):  # the member's own accounts have to do then
+            project = wanted.find(self._target.directory, os.environ)
+            variables = applications.wanted_variables(project, project.render()) or {}
+            if any(name.endswith("_USER") and value == account for name, value in variables.items()):
+                return stack_commands.SentFile("applications", handed(variables), "--applications=")
+        return None

@@ -5,7 +5,7 @@ A rollout runs it inside the cluster's network, and also uses its options for wh
 `--note` writes a *note* to Redis, which makes `status` show that a change is under way, and `--node` adds which member
 is being restarted. `--end-note` removes the note. `--schedulers` records how many task schedulers are deployed.
 `--login` tests a login at one address, and prints that result instead of the members' state. `--message` does the same
-with a test message.
+with a test message. `--reload-certificates` has a broker read its PEM files again.
 """
 
 import json
@@ -19,6 +19,7 @@ import click
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.deploy.rollout.survey import survey_of
 from rmqcluster.errors import StoreUnavailable
+from rmqcluster.operate.certificate_reload import reload_certificates
 from rmqcluster.operate.login_at import login_at
 from rmqcluster.operate.message_at import message_at
 from rmqcluster.operate.status_sources import read_sources
@@ -39,6 +40,13 @@ NOTE_SECONDS = 60.0
 @click.option(
     "--message", type=(str, str), hidden=True, help="Only send a message at this listener and address. `up` passes it."
 )
+@click.option(
+    "--reload-certificates",
+    "reloading",
+    multiple=True,
+    hidden=True,
+    help="Only have this node read its PEM files again. `up` passes it.",
+)
 @command_options()
 def survey(
     session: Session,
@@ -48,21 +56,21 @@ def survey(
     schedulers: int | None,
     login: tuple[str, str] | None,
     message: tuple[str, str] | None,
+    reloading: Sequence[str] = (),
     **_: object,
 ) -> None:
     """Print the members' state as JSON, for a rollout."""
     if schedulers is not None:
         session.store.note_schedulers(schedulers)
-    echo_json(surveyed(session, note, node, end_note, login, message), indent=None)
+    echo_json(surveyed(session, note, node, end_note, login, message, reloading), indent=None)
 
 
 def survey_output(session: Session, arguments: Sequence[str]) -> bytes:
     """Do what the command does with these arguments, but within this process. `--schedulers` is ignored."""
     params = survey.make_context("survey", list(arguments)).params
     with closing(session.store):
-        document = surveyed(
-            session, params["note"], params["node"], params["end_note"], params["login"], params["message"]
-        )
+        names = ("note", "node", "end_note", "login", "message", "reloading")
+        document = surveyed(session, *(params[name] for name in names))
     return json.dumps(document).encode()
 
 
@@ -73,12 +81,15 @@ def surveyed(
     end_note: bool,
     login: tuple[str, str] | None = None,
     message: tuple[str, str] | None = None,
+    reloading: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Write or remove the note about a change in Redis, if asked to, and return the members' state for JSON.
 
     With `login`, which is a listener and an address, only try to log in there, and return the result of that.
-    With `message`, send a test message there instead.
+    With `message`, send a test message there instead. With `reloading`, only have those nodes read their PEM files.
     """
+    if reloading:
+        return {"unanswered": reload_certificates(session, reloading)}
     if login:
         return {"logins": [asdict(login_at(session.settings, *login))]}
     if message:

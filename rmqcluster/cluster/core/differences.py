@@ -8,6 +8,11 @@ Definitions are applied without a restart, so members may have different definit
 stamp. For that, each member also announces its *origin*, "SETTINGS-FILE": a hash of everything but the definitions, and
 a hash of the definitions. Beside its stamp, the cluster stores the origins that this stamp *covers*, beginning with
 that of the applied file.
+
+The applications' accounts are applied without a restart too. SETTINGS includes them, because earlier releases compute
+it that way. So a member also announces its *applications*, "REST-ACCOUNTS": a hash of its settings without these
+accounts, and a hash of the accounts. While applied accounts are in force, the stamp covers the parts instead of whole
+origins. An earlier release is then never covered, so it cannot provision its own accounts beside the others.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -33,6 +38,8 @@ class MemberFiles(NamedTuple):
     files: frozenset[str] = frozenset()
     are_all: bool = False  # every listed member is confirmed and announces an origin, which older releases do not
     has_earlier_release: bool = False  # one of them runs 0.17.0 or earlier
+    rest: frozenset[str] = frozenset()  # the hashes of their settings without the applications' accounts
+    applications: frozenset[str] = frozenset()  # the hashes of those accounts; "" for an earlier release
 
 
 VERSIONS_DIFFER = "the RabbitMQ versions differ"
@@ -66,16 +73,23 @@ def differences(announcements: Iterable[Announcement]) -> list[Difference]:
     return reasons
 
 
-def stamp_wanted(own: str, origin: str, stamp: str, covers: Collection[str]) -> str:
+def stamp_wanted(own: str, origin: str, stamp: str, covers: Collection[str], applications: str = "") -> str:
     """Return the stamp that a member wants, given the cluster's `stamp` and the origins that it `covers`.
 
     `own` is the stamp of this member's settings and file. If its `origin` is covered, it is content with the cluster's
     stamp. Applying new definitions keeps the stamp, so `own` can equal it although the member's file is no longer in
     force. `own` is then reversed, merely to get a stamp that differs.
     """
-    if origin in covers:
+    rest, _, accounts = applications.partition("-")
+    parts = covered_parts(rest, [origin.partition("-")[2]], [accounts])
+    if origin in covers or all(part in covers for part in parts):
         return stamp
     return own[::-1] if covers and own == stamp else own
+
+
+def covered_parts(rest: str, files: Iterable[str], accounts: Iterable[str]) -> list[str]:
+    """Return what a stamp has to cover for the members with any of these files, and any of these applications."""
+    return [*(f"rest-{rest}-{file}" for file in files), *(f"applications-{fingerprint}" for fingerprint in accounts)]
 
 
 def member_files(o: Observation) -> MemberFiles:
@@ -83,6 +97,7 @@ def member_files(o: Observation) -> MemberFiles:
     announced = o.store.announcements.values() if o.store else ()
     members = [member for member in announced if member.disk is DiskKind.DATA and not is_outside(member)]
     origins = [member.origin.partition("-") for member in members]
+    applications = [member.applications.partition("-") for member in members]
     are_all = o.view is not None and o.view.members <= {
         member.node for member in members if member.origin and member.mutual
     }
@@ -91,6 +106,8 @@ def member_files(o: Observation) -> MemberFiles:
         frozenset(origin[2] for origin in origins),
         are_all,
         has_earlier_release=not all(member.renews_operations for member in members),
+        rest=frozenset(parts[0] for parts in applications),
+        applications=frozenset(parts[2] for parts in applications),
     )
 
 

@@ -141,6 +141,7 @@ class Announcement:
     progress: tuple[WorkProgress, ...] = ()  # its own long boot, and the copies that it follows
     was_killed_before: bool | None = None  # as in `BrokerState`; None from older releases
     renews_operations: bool = False  # False from releases up to 0.17.0
+    applications: str = ""  # the hashes of its other settings and its applications' accounts; "" from older releases
 
     @property
     def has_identity(self) -> bool:

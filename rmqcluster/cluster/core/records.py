@@ -63,6 +63,7 @@ class Identity:
     predecessor: str | None = None  # the instance that held the data directory's lock before
     wanted_stamp: str | None = None  # the stamp of what it is configured to provision
     origin: str = ""  # the hashes of its settings and its definitions file (see `differences.py`)
+    applications: str = ""  # the hashes of its other settings and its applications' accounts
 
 
 @dataclass(frozen=True, slots=True)

@@ -88,6 +88,7 @@ def announcement(
         wanted=o.wanted_stamp,
         stamp="" if o.was_unprovisioned else o.broker.stamp,
         origin=identity.origin,
+        applications=identity.applications,
         covers=o.broker.covers,
         missed=missed_by(o)[o.me],
         drained=o.drained,

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from rmqcluster import __version__
 from rmqcluster.base.commands import DEMO, DemoCommand
+from rmqcluster.base.config.applications import application_variables
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.text import Say, printable
@@ -201,12 +202,14 @@ def way_back(demo: DemoState) -> str:
 def _findings(demo: DemoState, wanted: WantedDemo) -> tuple[list[str], list[str]]:
     """Return the problems and warnings of the user's files, with no more validation than the change needs.
 
-    There are two shortcuts if every member `_is_current`. If no file was edited, nothing is validated. If only the
-    definitions were edited and all members run, RabbitMQ's parser is skipped, which takes seconds and does not read the
-    definitions.
+    There are two shortcuts if every member `_is_current` and the applications stay. If no file was edited, nothing is
+    validated. If only the definitions were edited and all members run, RabbitMQ's parser is skipped, which takes
+    seconds and does not read the definitions.
     """
     edited = {name for member in demo.nodes for name in setups.edited(demo, member)}
-    if all(_is_current(demo, member, wanted) for member in demo.nodes):
+    stored_applications = application_variables(passed_on.read(demo.settings_directory()))
+    has_same_applications = stored_applications == application_variables(wanted.settings)
+    if has_same_applications and all(_is_current(demo, member, wanted) for member in demo.nodes):
         if not edited:
             return [], []
         if edited == {setups.DEFINITIONS} and all(member.is_up for member in demo.nodes):
@@ -247,6 +250,8 @@ def _wanted_environment(demo: DemoState, wanted: WantedDemo) -> Iterator[dict[st
         owner = layout.find_owner()
         settings_directory = layout.make_directory(Path(scratch), owner, 0o700)
         passed_on.write(settings_directory, wanted.settings, owner)  # the demo stores them only once the user agrees
+        stored = passed_on.environment(demo.settings_directory())
+        environment = {name: text for name, text in environment.items() if name not in application_variables(stored)}
         environment |= passed_on.environment(settings_directory)
         if wanted.tls is not TlsMode.OFF:
             environment |= _with_tls(demo, member, wanted.tls, Path(scratch))

@@ -2,10 +2,11 @@
 
 The demo remembers such a setting until `up` is given another value for it. An empty value or the default removes it.
 Some are secrets, so each is stored in a private file. The wanted value is in the demo's directory `secrets`, and each
-member has a copy of the value that it was started with.
+member has a copy of the value that it was started with. Beside `ROWS`, the accounts of further applications are
+passed on.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,8 @@ from typing import Any
 from rmqcluster import __version__
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config import table
+from rmqcluster.base.config.accounts import accounts_in, general
+from rmqcluster.base.config.applications import is_application_variable
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.cluster.core import versions
 from rmqcluster.deploy.demo.layout import Owner
@@ -39,7 +42,14 @@ OF_NEW_DEMO = {
     table.TRANSIENT_QUEUES.name: str(True),
     table.MQTT_QUORUM_SESSIONS.name: str(True),
 }
+OWN_APPLICATION = "MQ_APP1_"  # the demo has this account anyway
 Values = Mapping[str, str]  # by the variable's name; "" means that it is not set
+
+
+def _rows(names: Iterable[str]) -> list[table.Setting[Any]]:
+    """Return `ROWS`, and the settings of each further application to which one of these variables belongs."""
+    further = [name for name in names if is_application_variable(name) and not name.startswith(OWN_APPLICATION)]
+    return [*ROWS, *(setting for account in accounts_in(further) for setting in account.settings)]
 
 
 def requested(environ: Mapping[str, str]) -> dict[str, str]:
@@ -49,7 +59,7 @@ def requested(environ: Mapping[str, str]) -> dict[str, str]:
     """
     reader = Reader(environ, None, lenient=False)
     values = {}
-    for setting in (setting for setting in ROWS if environ.keys() & setting.names):
+    for setting in (setting for setting in _rows(environ) if environ.keys() & setting.names):
         value = reader.optional(setting)
         is_default = value == (setting.default and setting.parse(setting.default))
         values[setting.name] = "" if is_default else str(value)
@@ -61,7 +71,7 @@ def requested(environ: Mapping[str, str]) -> dict[str, str]:
 def read(directory: Path) -> dict[str, str]:
     """Return the settings that are stored in this directory."""
     values = {}
-    for setting in ROWS:
+    for setting in _rows(path.name for path in directory.glob("MQ_APP*")):
         # A user who may not read these files gets the same error for the cookie, so it need not be raised here.
         with suppress(FileNotFoundError, PermissionError):
             values[setting.name] = (directory / setting.name).read_text("utf-8")
@@ -80,7 +90,7 @@ def write(directory: Path, values: Values, owner: Owner) -> None:
 def environment(directory: Path) -> dict[str, str]:
     """Return the stored settings as environment variables. A secret is given as the path of its file."""
     return dict(
-        (f"{name}_FILE", str(directory / name)) if table.ROWS[name].secret else (name, text)
+        (f"{name}_FILE", str(directory / name)) if table.ROWS[general(name)[0]].secret else (name, text)
         for name, text in read(directory).items()
     )
 

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import rmqcluster
 from rmqcluster import __version__
+from rmqcluster.base.config.applications import is_application_variable
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.table import QUORUM_VHOSTS
@@ -30,6 +31,7 @@ from rmqcluster.cluster.core.logins import AMQP, AMQPS
 from rmqcluster.deploy.demo import (
     acts,
     app_definitions,
+    applications,
     layout,
     node,
     passed_on,
@@ -47,6 +49,8 @@ from rmqcluster.deploy.demo import (
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import HOST, SECRET_SUFFIX, DemoState, NodeState, Setup, TlsUse
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from rmqcluster.deploy.rollout import renewal
+from rmqcluster.deploy.rollout.applications import provision_input
 from rmqcluster.deploy.rollout.files import file_differences, permitted_features, plugin_change
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
@@ -179,6 +183,7 @@ class DemoPlatform:
             intent=Intent.from_text(self.demo.intent),
             permitted=permitted_features(conf, wanted.settings if wanted else None),
             can_define=wanted is not None,
+            has_applications=wanted is not None,
             proxy={} if proxy_companions else proxy.addresses(self.demo),
             has_expired_certificate=any(
                 tls.has_expired(self.demo, server)
@@ -199,7 +204,9 @@ class DemoPlatform:
     def define(self, arguments: Sequence[str], say: Say) -> Completed:
         """Run `provision` on the wanted definitions, and record their hash if they were applied."""
         assert self._wanted is not None
-        content = self._wanted.files[setups.DEFINITIONS]
+        definitions = self._wanted.files[setups.DEFINITIONS]
+        variables = applications.wanted_variables(self.demo, self._wanted.settings, self._secrets)
+        content = provision_input(arguments, variables, definitions)
         vhosts = self._wanted.quorum_vhosts or "none"
         if self._provision and ("--plan" in arguments or {"--edits-only", "--no-conversion"} <= set(arguments)):
             result = self._provision(content, vhosts, arguments, say)
@@ -208,7 +215,7 @@ class DemoPlatform:
             env[layout.DIRECTORY_VARIABLE] = str(self.demo.directory)
             result = programs.follow(argv, SILENCE_SECONDS, say, env=env, cwd=self.demo.directory, content=content)
         if result.code == ExitCode.OK and "--yes" in arguments:
-            self._keep(replace(self.demo, applied=setups.digest(content)))
+            self._keep(replace(self.demo, applied=setups.digest(definitions)))
         return result
 
     def remember(self, intent: Intent) -> None:
@@ -232,6 +239,8 @@ class DemoPlatform:
         if set(names) & set(SERVICES) or (REDIS_TLS in names and not self.demo.redis.is_up):
             self.demo = acts.start_services(self.demo, self._owner, self.say)
             self._installed.discard(REDIS_PASS)  # a restarted Redis knows only the password in its file
+        if renewal.NAME in names:
+            self._renew()
         self._stop_together(names)
         if SECRETS in names:
             rotation.publish(self.demo, self._owner, self.say)
@@ -272,6 +281,19 @@ class DemoPlatform:
             )
         if TASKS in names:
             tasks.stop(self.demo, self.say)
+
+    def _takes_renewal(self, member: NodeState) -> bool:
+        """Tell whether this member runs with an earlier certificate, and can take the new one without a restart."""
+        is_renewed = member.tls.mode is self._tls.mode and member.tls != self._tls
+        return is_renewed and member.is_up and not tls.has_expired(self.demo, member.tls)
+
+    def _renew(self) -> None:
+        """Have the running members use the certificate that `commit` has put in place of theirs, and record that."""
+        members = [*filter(self._takes_renewal, self.demo.nodes)]
+        renewal.reload(self, [member.name for member in members], self.say)
+        for member in members:
+            setup = replace(setups.of_node(self.demo, member), tls=self._tls)
+            self._keep(self.demo.with_node(replace(member, setup=setup)))
 
     def _stop_together(self, names: Sequence[str]) -> None:
         """Stop those of these members that cannot talk to changed ones, before any of them starts again."""
@@ -386,6 +408,8 @@ class DemoPlatform:
         ports = {AMQP: member.amqp_port, AMQPS: None if setup.tls.mode is TlsMode.OFF else member.amqps_port}
         is_renewed = self._wanted is not None and setup.tls.mode is self._tls.mode and setup.tls != self._tls
         if self._wanted:
+            lines = applications.differences(self.demo, member, self._wanted.settings, self._secrets)
+            seat = replace(seat, applications=tuple(lines))
             before = setups.files_of(self.demo, member)[setups.PLUGINS]
             seat = replace(seat, plugins=plugin_change(before, self._wanted.files[setups.PLUGINS]))
         return replace(
@@ -410,7 +434,8 @@ class DemoPlatform:
         """Return a line for each difference that needs this member's restart, except size and definitions."""
         scripts_directory = self._scripts(setup).directory
         lines = [f"{name}: edited since the start" for name in setup.unknown]
-        lines += state.release_differences(member) + tls.differences(setup.tls, self._tls)
+        lines += state.release_differences(member)
+        lines += [] if self._takes_renewal(member) else tls.differences(setup.tls, self._tls)
         release = member.release if member.is_up else __version__
         lines += passed_on.differences(passed_on.read(self.demo.settings_directory(member)), wanted.settings, release)
         if scripts_directory != wanted.scripts.directory:
@@ -418,7 +443,8 @@ class DemoPlatform:
         for name, content in setups.files_of(self.demo, member).items():
             if content != wanted.files[name] and name != setups.DEFINITIONS:
                 lines += file_differences(name, content, wanted.files[name])
-        return lines + [f"secret {name}: changed" for name in rotation.changing(self.demo, member, self._secrets)]
+        changing = rotation.changing(self.demo, member, self._secrets)
+        return lines + [f"secret {name}: changed" for name in changing if not is_application_variable(name)]
 
     def _other_definitions(self, member: NodeState, setup: Setup, wanted: WantedDemo) -> Iterator[str]:
         """Yield how the definitions and quorum vhosts that this member was started with differ from the wanted ones."""
@@ -469,6 +495,9 @@ class DemoPlatform:
         # Redis closes its TLS port last, once no member uses it.
         elif redis_changes := tls.differences(demo.redis_tls, self._tls):
             companions.append(Companion(REDIS_TLS, tuple(redis_changes)))
+        companions += renewal.companions(
+            [f"rmq{member.number}" for member in demo.nodes if self._takes_renewal(member)]
+        )
         if self._secrets:
             lines = [f"{name}: changed" for name in rotation.changing_in_postgres(demo, self._secrets)]
             companions.append(Companion(SECRETS, (*lines, "the files that applications read get the new values")))

@@ -25,7 +25,9 @@ SETTLE_SECONDS = 45.0
 class HostsChange:
     """One change of the hosts to what `fleet.project` describes. Making it issues the certificates that are due."""
 
-    def __init__(self, fleet: HostFleet, *, renew: bool = False, reuse_secrets: bool = False) -> None:
+    def __init__(
+        self, fleet: HostFleet, *, renew: bool = False, reuse_secrets: bool = False, say: Say = lambda _: None
+    ) -> None:
         project = fleet.project
         mode = next_mode(project.tls, {facts.tls for facts in fleet.started.values()})
         files = project.read_files()
@@ -36,7 +38,7 @@ class HostsChange:
         self._refusals = [*preflight.host_refusals(fleet, self._wanted)]
         if not reuse_secrets:
             self._refusals += preflight.secret_refusals(fleet, self._wanted)
-        self.platform = HostsPlatform(fleet, self._wanted)
+        self.platform = HostsPlatform(fleet, self._wanted, say)
 
     def redis_plan(self) -> RolloutPlan | None:
         """Return the plan that gives running members their Redis back or moves it, or None if that is not due.

@@ -1,7 +1,7 @@
 """What an agent can do on its host. Each public method of `Machine` is a request, and may be repeated safely.
 
-Files are replaced one by one, each atomically, and only while their service is stopped. `identity` stands for the
-settings that say what a member is called, and where its data and its RabbitMQ are.
+Files are replaced one by one, each atomically, and only while their service is stopped, except by `update_files`.
+`identity` stands for the settings that say what a member is called, and where its data and its RabbitMQ are.
 """
 
 import fcntl
@@ -185,6 +185,14 @@ class Machine:
         digests = {name: digest(content) for name, content in files.items()}
         version = find_scripts({}, settings.rabbitmq_dir).version
         self._restart(files, {"revision": revision, "digests": digests, "version": version})
+
+    def update_files(self, files: FileSet) -> None:
+        """Replace these of the member's files while it runs."""
+        self._replace({name: layout.MEMBER_FILES[name] for name in files}, files, self._group_of(BROKER_USER))
+        record = self._record(layout.START_RECORD)
+        if record.get("digests"):
+            record["digests"] |= {name: digest(content) for name, content in files.items()}
+            self._write(layout.START_RECORD, json.dumps(record).encode())
 
     def restart(self, revision: str) -> None:
         """Restart the member with the files that it has."""

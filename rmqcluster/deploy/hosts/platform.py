@@ -21,6 +21,8 @@ from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
 from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.hosts.wanted import WantedHosts
+from rmqcluster.deploy.rollout import renewal
+from rmqcluster.deploy.rollout.applications import provision_input
 from rmqcluster.deploy.rollout.files import REDIS_STARTS_EMPTY, permitted_features, plugin_change
 from rmqcluster.deploy.rollout.model import COOKIE, SILENCE_SECONDS, Companion, Deployment, Intent, Seat
 from rmqcluster.deploy.rollout.results import check_switched, last_words
@@ -36,7 +38,8 @@ FAILURE_LINES = 12
 class HostsPlatform:
     """Carries out a rollout on hosts. If `wanted` is None, the members are wanted as they are, as for a restart."""
 
-    def __init__(self, fleet: HostFleet, wanted: WantedHosts | None) -> None:
+    def __init__(self, fleet: HostFleet, wanted: WantedHosts | None, say: Say = lambda _: None) -> None:
+        self._say = say
         self._fleet = fleet
         self._wanted = wanted
         self._ordered: set[str] = set()  # the revisions that this command has given to members
@@ -53,6 +56,7 @@ class HostsPlatform:
         assert self._wanted is not None
         fleet = self._fleet
         self.remove([name for name in fleet.hosts if name not in fleet.wanted])
+        self._store_applications(self._wanted)
         fleet.call(fleet.hosts, "prune_releases", self._wanted.release.directory.name)
         fleet.call(fleet.wanted, "remove_copies", fleet.project.identity)
         record = fleet.record
@@ -80,11 +84,12 @@ class HostsPlatform:
             deployment,
             size=wanted.project.size,
             version=fleet.facts[fleet.wanted[0]].installed_version,
-            companions=self._companions(),
+            companions=(*self._companions(), *renewal.companions(self._renewals())),
             permitted=permitted_features(wanted.files.get(layout.CONF, b""), wanted.settings),
             credentials=(CREDENTIALS[COOKIE],) if needs_cookie else (),
             fingerprints=wanted.project.fingerprints,
             can_define=layout.DEFINITIONS in wanted.files,
+            has_applications=layout.DEFINITIONS in wanted.files,
         )
 
     def invoke(self, arguments: Sequence[str], seconds: float) -> Completed:
@@ -101,7 +106,7 @@ class HostsPlatform:
         host = self._host_for_commands()
         vhosts = self._wanted.settings.get(table.QUORUM_VHOSTS.name, "none")
         argv = self._command(host, ("provision", "--file=-", f"--quorum-vhosts={vhosts}", *arguments))
-        content = self._wanted.files[layout.DEFINITIONS]
+        content = provision_input(arguments, self._wanted.settings, self._wanted.files[layout.DEFINITIONS])
         return _reached(host, programs.follow(argv, SILENCE_SECONDS, say, env=os.environ, content=content))
 
     def remember(self, intent: Intent) -> None:
@@ -124,6 +129,8 @@ class HostsPlatform:
         fleet = self._fleet
         if redis_service.NAME in names:
             self._deploy_redis()
+        if renewal.NAME in names:
+            self._renew()
         members = [name for name in names if name in fleet.hosts]
         # These cannot talk to changed members, so all of them stop before any starts.
         fleet.call([name for name in members if self._together(fleet.facts[name])], "stop", layout.UNIT)
@@ -155,6 +162,33 @@ class HostsPlatform:
         if other_hosts := other_hosts - {wanted_host}:
             return [f"moves from {', '.join(sorted(other_hosts))} to {wanted_host}", REDIS_STARTS_EMPTY]
         return [] if fleet.facts[wanted_host].redis.runs else [f"not running on {wanted_host}"]
+
+    def _renewals(self) -> dict[str, FileSet]:
+        """Return the renewed certificates that members take without a restart, by their hosts."""
+        assert self._wanted is not None
+        renewals = {name: self._wanted.renewals(facts) for name, facts in self._fleet.started.items()}
+        return {name: files for name, files in renewals.items() if files}
+
+    def _renew(self) -> None:
+        renewals = self._renewals()
+        for name, files in renewals.items():
+            self._fleet.hosts[name].call("update_files", files)
+        renewal.reload(self, [self._fleet.facts[name].node for name in renewals], self._say)
+
+    def _store_applications(self, wanted: WantedHosts) -> None:
+        """Write the applied accounts into the hosts' `.env`, for commands there and for each member's next start.
+
+        The definitions go with them, since they may name these accounts.
+        """
+        for name, facts in self._fleet.started.items():
+            if (
+                name in self._fleet.wanted
+                and any(wanted.other_applications(facts))
+                and not any(wanted.differences(facts))
+            ):
+                files = wanted.files_of(facts)
+                names = files.keys() & {layout.DEFINITIONS, layout.ENV}
+                self._fleet.hosts[name].call("update_files", {file: files[file] for file in names})
 
     def _companions(self) -> tuple[Companion, ...]:
         """Return Redis if it has to be deployed: before the members if it has to accept more, and else after them."""
@@ -270,6 +304,7 @@ class HostsPlatform:
             seat,
             differences=tuple(wanted.differences(facts)),
             definitions=tuple(wanted.other_definitions(facts)),
+            applications=tuple(wanted.other_applications(facts)),
             secrets=tuple(wanted.changing_secrets(facts)),
             together=self._together(facts),
             plugins=plugin_change(facts.files.get(layout.PLUGINS), wanted.files.get(layout.PLUGINS, b"")),

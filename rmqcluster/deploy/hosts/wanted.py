@@ -6,12 +6,14 @@ from dataclasses import dataclass
 from rmqcluster import assets
 from rmqcluster.base.config import env_file, table
 from rmqcluster.base.config.accounts import general
+from rmqcluster.base.config.applications import is_application_variable
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.deploy.hosts import layout, redis_service, release
 from rmqcluster.deploy.hosts.certificates import IssuedCertificates
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
 from rmqcluster.deploy.hosts.project import HostsProject
 from rmqcluster.deploy.hosts.release import PackedRelease
+from rmqcluster.deploy.hosts.renewals import renewed_files
 from rmqcluster.deploy.hosts.systemd import waiting_for_mount
 from rmqcluster.deploy.rollout.files import file_differences, setting_differences
 from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, group_of
@@ -63,7 +65,7 @@ class WantedHosts:
         return self.files_of(host, {variable: f"{directory}/{name}" for variable, name in names.items()})
 
     def differences(self, host: HostFacts) -> Iterator[str]:
-        """Yield a line for each difference that needs the member's restart, except its size and definitions."""
+        """Yield a line for each difference that needs the member's restart, except its size and those below."""
         for name in host.edited_files:
             yield f"{layout.MEMBER_FILES[name].path} was edited on the host, and is replaced"
         if host.version not in (None, host.installed_version):
@@ -71,10 +73,12 @@ class WantedHosts:
         if host.is_moving:
             yield "its data is copied to the new directory, and removed from the old one at the end"
         for name in sorted({*host.settings, *self.settings} - {table.SIZE.name, table.QUORUM_VHOSTS.name}):
-            yield from self._setting_differences(host, name)
+            if not is_application_variable(name):
+                yield from self._setting_differences(host, name)
         files = self._files_without_env(host)
+        renewed = self.renewals(host)
         for name in layout.MEMBER_FILES:
-            if name not in (layout.ENV, layout.DEFINITIONS):
+            if name not in (layout.ENV, layout.DEFINITIONS, *renewed):
                 yield from _file_differences(name, host.files.get(name), files.get(name))
 
     def other_definitions(self, host: HostFacts) -> Iterator[str]:
@@ -82,6 +86,15 @@ class WantedHosts:
         name = layout.DEFINITIONS
         yield from _file_differences(name, host.files.get(name), self.files.get(name))
         yield from self._setting_differences(host, table.QUORUM_VHOSTS.name)
+
+    def other_applications(self, host: HostFacts) -> Iterator[str]:
+        """Yield how the applications' accounts on the host differ from the wanted ones."""
+        for name in sorted(filter(is_application_variable, {*host.settings, *self.settings})):
+            yield from self._setting_differences(host, name)
+
+    def renewals(self, host: HostFacts) -> dict[str, bytes]:
+        """Return the renewed certificates that the member takes without a restart."""
+        return renewed_files(host, self._files_without_env(host))
 
     def changing_secrets(self, host: HostFacts) -> Iterator[str]:
         """Yield the names of the member's secrets that get a new value."""

@@ -39,6 +39,14 @@ def dns_names(chain: bytes) -> list[str]:
     return []
 
 
+def alternative_names(chain: bytes) -> set[str]:
+    """Return all names and addresses of the first certificate."""
+    with suppress(IndexError, ValueError, x509.ExtensionNotFound):
+        names = _certificates(chain)[0].extensions.get_extension_for_class(x509.SubjectAlternativeName)
+        return {str(name.value) for name in names.value}
+    return set()
+
+
 def _certificates(content: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(content)

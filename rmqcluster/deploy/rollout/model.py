@@ -60,6 +60,7 @@ class Seat:
     plugins: PluginChange = field(default_factory=PluginChange)
     # "host:port" of each of its AMQP listeners, as a command that runs inside the cluster reaches it.
     addresses: Mapping[str, str] = field(default_factory=dict)
+    applications: tuple[str, ...] = ()  # like `definitions`, for the applications' accounts
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,6 +174,7 @@ class Deployment:
     # is due to be replaced or removed.
     proxy: Mapping[str, str] = field(default_factory=dict)
     has_expired_certificate: bool = False  # a member or Redis has a certificate that has expired, or whose CA has
+    has_applications: bool = False  # `Platform.define` can also hand over the wanted accounts of the applications
 
     def seat(self, name: str) -> Seat:
         """Return the seat of this name, which has to exist."""

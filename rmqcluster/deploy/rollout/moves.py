@@ -13,7 +13,7 @@ move that has to come first, or None if nothing stands in the way.
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from rmqcluster.deploy.rollout import definitions, logins, publishing, rotation
+from rmqcluster.deploy.rollout import applications, definitions, logins, publishing, rotation
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
     Consent,
@@ -318,7 +318,10 @@ def _define(o: Observed, _step: Step, _done: list[NextMove]) -> NextMove:
     """Apply the definitions, once the cluster has compared them and no operation runs."""
     if o.definitions is None:
         return _failing(o) or Await(o.survey.lacking or "the cluster is not provisioned yet")
-    return Await(o.survey.operation) if o.survey.operation else Define(definitions.arguments(o.definitions))
+    if o.deployment.has_applications and o.survey.takes_applications is None:
+        return _failing(o) or Await(o.survey.lacking or "the cluster is not provisioned yet")
+    arguments = (*definitions.arguments(o.definitions), *applications.options(o))
+    return Await(o.survey.operation) if o.survey.operation else Define(arguments)
 
 
 _MOVES: Mapping[StepKind, Callable[[Observed, Step, list[NextMove]], NextMove]] = {

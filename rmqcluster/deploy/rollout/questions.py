@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from rmqcluster.base.commands import BUILD, BUILD_UP
-from rmqcluster.deploy.rollout import definitions, planner, plugins, rotation, survey, upgrade
+from rmqcluster.deploy.rollout import applications, definitions, planner, plugins, rotation, survey, upgrade
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
     DefinitionsPlan,
@@ -67,14 +67,15 @@ class Observer:
         deployment = self._platform.observe()
         if not any(seat.deployed for seat in deployment.seats):
             return Observed(deployment, survey.unanswered("no member is deployed"))
-        observed = definitions.settled(Observed(deployment, self.survey(*note)))
+        observed = definitions.settled(applications.settled(Observed(deployment, self.survey(*note))))
         observed = rotation.with_revoked_password(observed)
         can_compare = deployment.can_define and not deployment.has_expired_certificate
         if self.definitions is None and can_compare and observed.survey.takes_definitions:
             self.definitions = self._compare_definitions(observed)
         if upgrade.is_hop(observed) and (self._features is None or self._features.pending is None):
             self._features = self._read_features()
-        return replace(observed, features=self._features or FeatureFacts(), definitions=self.definitions)
+        observed = replace(observed, features=self._features or FeatureFacts(), definitions=self.definitions)
+        return applications.without_applied_passwords(observed)
 
     def compare_again(self, observed: Observed) -> str:
         """Repeat a comparison of the definitions that has failed. Return why that has to wait, or "" if it is done.
@@ -185,7 +186,7 @@ class Observer:
         If the comparison fails, the plan says why, and is due if members were started with other definitions.
         """
         options = (*definitions.PLAN, *(["--remove-leftovers"] if self._remove_leftovers else []))
-        result = self._platform.define(options, lambda _: None)
+        result = self._platform.define((*options, *applications.options(observed)), lambda _: None)
         if result.code == ExitCode.TRY_AGAIN:
             return None
         try:

@@ -64,6 +64,7 @@ class Survey:
     is_refused_by_redis: bool = False  # Redis answers, but not to the login that the members have
     progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
     full_queues: str = ""  # names the queues that refuse publishers at their limit
+    takes_applications: bool | None = False  # like `takes_definitions`, for the applications' accounts
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -79,7 +80,7 @@ class Survey:
 
 def unanswered(why: str) -> Survey:
     """Return the survey of a cluster that could not be asked, for the reason `why`."""
-    return Survey(lacking=why, unsettled=why, takes_definitions=None)
+    return Survey(lacking=why, unsettled=why, takes_definitions=None, takes_applications=None)
 
 
 def survey_of(sources: Sources) -> Survey:
@@ -101,6 +102,7 @@ def survey_of(sources: Sources) -> Survey:
         provisioned=_is_provisioned(sources),
         adopting=is_pending(sources.store.announcements.values() if sources.store else ()),
         takes_definitions=_takes_definitions(sources),
+        takes_applications=_takes_applications(sources),
         single_copies=largest_in_words(status.single_copies) if status.single_copies else "",
         alarms=picture.alarms if known_views(sources) else None,
         doubt=claims_of(picture).doubt,
@@ -139,6 +141,12 @@ def _takes_definitions(sources: Sources) -> bool | None:
     # `covers` records which files the stamp stands for. If it is empty, as after a first provisioning that
     # failed, only a restart can bring in another file.
     return next((bool(announcement.covers) for announcement in announcements if announcement.stamp is not None), None)
+
+
+def _takes_applications(sources: Sources) -> bool | None:
+    """Tell the same of the applications' accounts, which a member of an earlier release does not announce."""
+    announcements = sources.store.announcements.values() if sources.store else ()
+    return all(announcement.applications for announcement in announcements) and _takes_definitions(sources)
 
 
 def _is_blank(sources: Sources) -> bool:
@@ -220,6 +228,7 @@ def from_json(document: Mapping[str, Any]) -> Survey:
         "provisioned",
         "adopting",
         "takes_definitions",
+        "takes_applications",
         "single_copies",
         "doubt",
         "alarm_withholds_replicas",

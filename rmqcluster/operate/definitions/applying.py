@@ -9,6 +9,7 @@ import uuid
 from dataclasses import dataclass, replace
 
 from rmqcluster.base.text import Say
+from rmqcluster.broker.admin.application_choice import as_request
 from rmqcluster.broker.definitions import live
 from rmqcluster.cluster.control.request import OperationRequest, after_upkeep, check_free
 from rmqcluster.cluster.core.operations import OperationKind
@@ -66,7 +67,7 @@ def _import(session: Session, examined: Examined, agreed: Agreed, say: Say) -> O
     name = f"request {uuid.uuid4().hex[:8]}"
     check_free(view)
     keys = agreed_keys(examined.compared, corrects=agreed.corrects, removes=agreed.removes)
-    request = {"name": name, "agreed": keys, "may_discard": agreed.may_discard}
+    request = {"name": name, "agreed": keys, "may_discard": agreed.may_discard, **as_request(examined.applications)}
     content = json.dumps({**request, "definitions": source.definitions, "quorum_vhosts": source.quorum_vhosts})
     expression = live.handing_over(content)
     on_a_broker(session, view, expression)

@@ -5,7 +5,7 @@ changed since it was last applied, and otherwise usually drift or a leftover (se
 """
 
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -13,7 +13,10 @@ from typing import Any
 
 from rmqcluster.base.commands import STATUS, from_member
 from rmqcluster.base.config import files
+from rmqcluster.base.config.applications import with_applications
+from rmqcluster.base.config.settings import Account, Settings
 from rmqcluster.base.text import printable
+from rmqcluster.broker.admin.application_choice import ApplicationChoice
 from rmqcluster.broker.admin.definitions_comparison import Compared, compared
 from rmqcluster.broker.admin.discards import Discard, QueueCounter, may_fill_queues
 from rmqcluster.broker.conf import operator_files
@@ -21,10 +24,12 @@ from rmqcluster.broker.definitions import applied, live, reading, rows
 from rmqcluster.broker.definitions.applied import DefinitionsSource
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
 from rmqcluster.broker.definitions.conversion import CLASSIC, TYPE, ConversionPlan, Row, WantedQueue
+from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.translation_policies import copy_name
 from rmqcluster.broker.definitions.wanted_rows import QUORUM_VHOSTS
 from rmqcluster.cluster.control import members
 from rmqcluster.cluster.core.adoption import NOT_ADOPTED, is_pending
+from rmqcluster.cluster.core.differences import MemberFiles
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues import on_purpose
@@ -53,6 +58,7 @@ class Examined:
     is_recorded: bool
     is_superseded: bool  # a later file has been applied in place of this one
     has_unfinished: bool  # an earlier conversion has not ended
+    applications: tuple[Account, ...] | None = None  # the wanted ones; None to keep those that are in force
 
 
 def source_in(content: bytes, vhost: str, quorum_vhosts: tuple[str, ...]) -> DefinitionsSource:
@@ -66,14 +72,13 @@ def source_in(content: bytes, vhost: str, quorum_vhosts: tuple[str, ...]) -> Def
             raise ConfigurationError(str(error).replace(str(path), FILE_NAME)) from error
 
 
-def examine(session: Session, source: DefinitionsSource) -> Examined:
-    """Compare `source` with the running cluster, and plan the conversions that it needs.
+def examine(session: Session, source: DefinitionsSource, applications: tuple[Account, ...] | None = None) -> Examined:
+    """Compare `source` and any `applications` with the running cluster, and plan the conversions that are needed.
 
     Raises OperationRefused if a member runs too old a release or the cluster awaits adoption, and Busy if the cluster
     has not been provisioned yet. Errors from reading Redis or the brokers pass through.
     """
     view = session.store.snapshot()
-    settings = session.settings
     if older_members := members.unaware_of(view, OperationKind.APPLY):
         explanation = (
             "take definitions only from their own file: give all members the file, and restart them one by one"
@@ -82,6 +87,7 @@ def examine(session: Session, source: DefinitionsSource) -> Examined:
     if is_pending(view.announcements.values()):
         raise OperationRefused(from_member(NOT_ADOPTED))
     broker = live.parse(on_a_broker(session, view, live.EXPRESSION))
+    settings = _with_wanted(session.settings, applications, broker.parameter(PARAMETER))
     comparison = compared(broker, source, settings, partial(operator_files.provisioned, settings, broker.version))
     if (last_applied := applied.read(comparison.record)) is None:
         raise Busy(f"the cluster has not been provisioned yet. See: {STATUS}")
@@ -90,13 +96,27 @@ def examine(session: Session, source: DefinitionsSource) -> Examined:
         announcement.origin.partition("-")[2] for announcement in view.announcements.values() if announcement.origin
     }
     is_recorded = last_applied.files[0] == source.fingerprint and members_fingerprints <= set(last_applied.files)
+    if applications is not None:
+        announced = (announcement.applications for announcement in view.announcements.values())
+        fingerprints = {text.partition("-")[2] for text in announced if text}
+        is_recorded = is_recorded and ApplicationChoice(settings).is_recorded(comparison.record, fingerprints)
     of_edits = conversion(session, comparison, edits_only=True)
     has_drift_to_convert = any(
         difference.action is Action.CONVERT and difference.cause is Cause.DRIFT for difference in comparison.differences
     )
     of_all = conversion(session, comparison, edits_only=False) if has_drift_to_convert else of_edits
     is_superseded = source.fingerprint in last_applied.files[1:]
-    return Examined(comparison, of_edits, of_all, is_recorded, is_superseded, bool(broker.parameter(JOURNAL)))
+    has_unfinished = bool(broker.parameter(JOURNAL))
+    return Examined(comparison, of_edits, of_all, is_recorded, is_superseded, has_unfinished, applications)
+
+
+def _with_wanted(settings: Settings, applications: tuple[Account, ...] | None, record: Mapping[str, Any]) -> Settings:
+    """Return the settings with these applications, or with those in force. Raises ConfigurationError."""
+    if applications is None:
+        return ApplicationChoice(settings).in_force(record, MemberFiles())
+    if owner := next((account.name for account in applications if account.vhost == settings.vhost), None):
+        raise ConfigurationError(f"all accounts share the virtual host {settings.vhost}. Give {owner} another one")
+    return with_applications(settings, applications)
 
 
 def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:

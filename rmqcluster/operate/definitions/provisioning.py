@@ -6,9 +6,11 @@ from contextlib import closing
 from dataclasses import asdict, dataclass, field, replace
 
 from rmqcluster.base.config import parse
+from rmqcluster.base.config.applications import received
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.base.text import Say
 from rmqcluster.broker.admin.discards import check_agreed
+from rmqcluster.deploy.rollout.applications import OPTION
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
 from rmqcluster.operate.definitions import applying, planning
 from rmqcluster.operate.operation_progress import OperationOutcome, escaping
@@ -80,8 +82,9 @@ def provision_demo(content: bytes, quorum_vhosts: str, arguments: Sequence[str],
     )
     try:
         with closing(session.store):
+            applications, content = received(content) if OPTION in arguments else (None, content)
             source = planning.source_in(content, session.settings.vhost, parse.vhosts(quorum_vhosts))
-            provisioning = Provisioning(session, planning.examine(session, source), options)
+            provisioning = Provisioning(session, planning.examine(session, source, applications), options)
             if "--plan" in arguments or provisioning.is_idle:
                 return Completed(
                     provisioning.plan_exit_code, json.dumps({"definitions": asdict(provisioning.plan)}).encode()

@@ -406,7 +406,9 @@ def _wanted_stamp(identity: Identity, memory: Memory, broker: BrokerState, view:
     holder = view.announcements.get(view.lease.node) if view and view.lease else None
     source = broker if broker.stamp is not None else holder
     if identity.wanted_stamp and source and source.stamp is not None:
-        memory.wanted = stamp_wanted(identity.wanted_stamp, identity.origin, source.stamp, source.covers)
+        memory.wanted = stamp_wanted(
+            identity.wanted_stamp, identity.origin, source.stamp, source.covers, identity.applications
+        )
     return memory.wanted or identity.wanted_stamp
 
 

@@ -47,7 +47,7 @@ from rmqcluster.base.process.signals import Wakeup
 from rmqcluster.broker.admin.life import signs_of_life
 from rmqcluster.broker.admin.login_check import LoginChecker
 from rmqcluster.broker.admin.management import ManagementApi
-from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.admin.provision import Complete, Provisioner
 from rmqcluster.broker.conf import generated, operator_files, review
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import management_endpoint
@@ -333,7 +333,11 @@ def _provisioner(site: Site, scripts: Scripts, ctl: Ctl) -> Provisioner:
     definitions = operator_files.checked_file(settings, scripts)
     for warning in review.warnings(settings, scripts):
         site.journal.say(warning, kind="warning")
-    return Provisioner(settings, definitions, ctl, partial(operator_files.provisioned, settings, scripts.version))
+
+    def completing(with_settings: Settings) -> Complete:
+        return partial(operator_files.provisioned, with_settings, scripts.version)
+
+    return Provisioner(settings, definitions, ctl, completing(settings), completing=completing)
 
 
 def _broker_process(site: Site, scripts: Scripts, ctl: Ctl, prober: Prober) -> RabbitProcess:
@@ -469,6 +473,7 @@ def _identity(site: Site, provisioner: Provisioner) -> Identity:
         predecessor=predecessor.instance if predecessor else None,
         wanted_stamp=provisioner.stamp,
         origin=provisioner.origin,
+        applications=provisioner.applications,
     )
 
 

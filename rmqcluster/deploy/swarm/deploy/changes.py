@@ -21,7 +21,7 @@ from rmqcluster.deploy.swarm.compose.stack_label import NOT_SET, ServiceChange, 
 from rmqcluster.deploy.swarm.deploy import volume_edits
 from rmqcluster.deploy.swarm.deploy.up import Prepared
 from rmqcluster.deploy.swarm.facts import MEMBERS, REDIS_ROLE, ROLE_LABEL, Service
-from rmqcluster.deploy.swarm.project import volume_lock
+from rmqcluster.deploy.swarm.project import applications, volume_lock
 from rmqcluster.deploy.swarm.project.proxy_wiring import CONFIGURATION, LISTENER_LABEL
 from rmqcluster.deploy.swarm.project.tls_stages import PUBLIC, PUBLIC_SECRETS, STAGE_LABEL
 from rmqcluster.deploy.swarm.project.worker_wiring import KEY_PREFIX
@@ -68,6 +68,8 @@ def differences(
     raw_changes = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
     if raw_changes is not None:
         raw_changes += volume_edits.renamed(prepared, service)
+    if raw_changes and service.name in MEMBERS and prepared.applications is not None:
+        _, raw_changes = applications.separated(raw_changes)
     definitions = prepared.definitions if service.name in MEMBERS else None
     definition_keys = (
         {f"environment.{QUORUM_VHOSTS.name}", *(f"names.{key}" for key in definitions.configs)}
@@ -90,6 +92,18 @@ def differences(
         all_lines.append(REDIS_STARTS_EMPTY)
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *all_lines]))
+
+
+def changed_applications(prepared: Prepared, service: Service) -> tuple[str, ...]:
+    """Return the lines for a member's applications, which `differences` leaves out if they need no restart."""
+    if prepared.applications is None:
+        return ()
+    stack = prepared.largest
+    label = service.labels.get(stack_file.RENDERED_LABEL)
+    raw_changes = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    selected, _ = applications.separated(raw_changes or ())
+    directory = prepared.project.directory
+    return tuple(line for change in selected for line in _plan_lines(change, stack, directory, lambda _: None))
 
 
 def changed_plugins(prepared: Prepared, service: Service, content: Callable[[str], bytes | None]) -> PluginChange:

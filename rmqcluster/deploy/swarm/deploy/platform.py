@@ -26,6 +26,7 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.cluster.core.logins import AMQP, AMQPS
+from rmqcluster.deploy.rollout.applications import provision_input
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
     SILENCE_SECONDS,
@@ -143,6 +144,7 @@ class SwarmPlatform:
             intent=intent,
             fingerprints=self._fingerprints,
             can_define=prepared is not None and prepared.definitions is not None,
+            has_applications=prepared is not None and prepared.applications is not None,
             proxy=_addresses(PROXY) if keeps_proxy else {},
             has_expired_certificate=any(
                 tls_stages.has_expired(server, datetime.now(UTC))
@@ -170,12 +172,17 @@ class SwarmPlatform:
     def define(self, arguments: Sequence[str], say: Say) -> Completed:
         """Run `provision` on the wanted definitions in the probe, and pass its progress to `say`."""
         definitions = self._prepared.definitions if self._prepared else None
+        assert self._prepared is not None
         assert definitions is not None
+        if "--yes" in arguments:  # a new password has its secret from now on, although no member mounts it yet
+            self.guard()
+            self._make_secrets(self._prepared)
         if self._is_probe_outdated:  # the definitions depend on the members' settings, which have changed
             self._is_probe_outdated = False
             self.probe.renew()
         command = ("provision", "--file=-", f"--quorum-vhosts={definitions.quorum_vhosts}", *arguments)
-        return self.probe.follow(self._source(arguments), command, definitions.content, say)
+        content = provision_input(arguments, self._prepared.applications or {}, definitions.content)
+        return self.probe.follow(self._source(arguments), command, content, say)
 
     def remember(self, intent: Intent) -> None:
         """Store the intent in Swarm, where every manager can read it. An empty intent removes the record."""
@@ -357,6 +364,7 @@ class SwarmPlatform:
             size=int(size) if size.isdecimal() else DEFAULT_SIZE,
             differences=self._differences(service),
             definitions=self._differences(service, of_definitions=True),
+            applications=changes.changed_applications(self._prepared, service) if self._prepared else (),
             secrets=self._changed_secrets(service),
             progress=_progress(tasks, hosts),
             failure=self._failure(service, tasks, hosts),

@@ -7,7 +7,7 @@ Replaced versions are recorded as the labels of the config `replaced.STACK`, whi
 does not have the stack's label, so it outlasts `down`, and the tidying up that earlier releases do.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -17,9 +17,10 @@ from rmqcluster.deploy.rollout.model import Deployment
 from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, group_of
 from rmqcluster.deploy.swarm.compose.stack_label import RENDERED_LABEL
 from rmqcluster.deploy.swarm.deploy.up import Prepared
-from rmqcluster.deploy.swarm.engine import specs
+from rmqcluster.deploy.swarm.engine import containers, specs
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, Service
+from rmqcluster.deploy.swarm.project import applications
 from rmqcluster.deploy.swarm.project.tls_stages import SERVERS, TRUSTS
 
 VERSIONS_MAX = 2000  # only the newest are kept, which covers over a hundred rotations of all secrets
@@ -59,7 +60,22 @@ def read(engine: Engine, prepared: Prepared, deployment: Deployment) -> SecretHi
     arriving = {name for name, version in rotating.items() if version == deployment.fingerprints.get(name, "")}
     record = specs.find_config(engine, _record_name(project.stack))
     services = [_held(engine, service) for service in engine.services(project.stack).values()]
-    return compared(wanted, names, services, specs.labels_of(record) if record else {}, arriving)
+    recorded = specs.labels_of(record) if record else {}
+    if services and prepared.applications is not None:
+        passwords = {key: declared[key]["name"] for key in names if applications.is_password(key)}
+        services.append(_in_brokers(passwords, engine.secrets(project.stack), recorded))
+    return compared(wanted, names, services, recorded, arriving)
+
+
+def _in_brokers(wanted: Mapping[str, str], existing: Collection[str], recorded: Collection[str]) -> ServiceSecrets:
+    """Return the versions of the applications' passwords that the brokers may have, as if those were a service.
+
+    The members' own say little, because these passwords change without a restart. But each has its secret in Swarm.
+    """
+    versions = {
+        key: frozenset(containers.versions(name, existing)).difference(recorded) for key, name in wanted.items()
+    }
+    return ServiceSecrets({key: in_use for key, in_use in versions.items() if in_use}, {})
 
 
 def compared(

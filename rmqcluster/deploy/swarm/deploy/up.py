@@ -25,7 +25,7 @@ from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.images import names as images
 from rmqcluster.deploy.swarm.images.image_facts import ImageFacts
 from rmqcluster.deploy.swarm.images.names import Chosen
-from rmqcluster.deploy.swarm.project import preflight, settings
+from rmqcluster.deploy.swarm.project import applications, preflight, settings
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
 
@@ -86,6 +86,11 @@ class Prepared:
             key for key, config in declared if config.get("file") and self.project.directory / config["file"] == path
         ]
         return HandedDefinitions(read_bytes(path), settings.pop(), frozenset(keys))
+
+    @cached_property
+    def applications(self) -> Mapping[str, str] | None:
+        """The variables of the applications' accounts, or None unless they can be handed over with the definitions."""
+        return applications.wanted_variables(self.project, self.stack) if self.definitions else None
 
     def deployable(self, stack: stack_file.Stack) -> stack_file.Stack:
         """Return the stack with the labels from which the next deployment can tell what has changed."""
