@@ -91,6 +91,25 @@ def test_an_application_connects_as_the_manual_says_and_gets_three_copies(shop):
     assert all(f"rabbit@{name}" in row for name in NAMES)
 
 
+def test_a_new_application_and_renewed_certificates_restart_no_member(shop):
+    shop.type("up", "--yes")
+    ca = shop.directory / "tls/ca.pem"
+    before = shop.invocations()
+
+    def serials():
+        return {served_serial((host.address, 5671), name, ca) for name, host in shop.hosts.items()}
+
+    old_serials = serials()
+    shop.set(MQ_APP2_USER="blog", MQ_APP2_VHOST="blog", MQ_APP2_PASS="the-blogs-first-password")
+    assert "add account blog" in shop.type("up")
+    assert "did not confirm" not in shop.type("rotate", "MQ_APP2_PASS", "certificates")
+
+    assert old_serials.isdisjoint(serials())
+    assert "blog at" in shop.type("doctor", "--connect", "--account", "blog")
+    assert "up to date" in shop.type("up")
+    assert shop.invocations() == before
+
+
 def test_the_operators_certificate_and_a_public_one_are_served(shop):
     company = PublicCa(shop.directory / "company")
     company.issue(*NAMES, usages=(ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH))

@@ -107,7 +107,7 @@ def rotate(target: SshTarget, names: Sequence[str], options: PlanOptions, *, eve
 def _renew_certificates(fleet: HostFleet, options: PlanOptions, *, with_authority: bool) -> None:
     """Issue new certificates, or advance the CA's replacement. What would be refused is refused before that."""
     if options.only_plan:
-        effect = "each member restarts" if with_authority else "no broker restarts for them"
+        effect = "the members may restart" if with_authority else "no broker restarts for them"
         say(f"New certificates are issued when this runs, and {effect}. Besides that:", err=options.as_json)
         return
     with waiting_for("the checks", say):

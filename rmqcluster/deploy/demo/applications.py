@@ -18,7 +18,8 @@ def wanted_variables(demo: DemoState, settings: passed_on.Values, new_secrets: M
     """Return the variables of all applications, with these passed-on settings and these secrets of a rotation."""
     variables = application_variables(state.common_environment(demo))
     own = {name: text for name, text in variables.items() if name.startswith(passed_on.OWN_APPLICATION)}
-    if _SECRET in new_secrets and own.pop(f"{_PASSWORD}_FILE", None):
+    if _SECRET in new_secrets and f"{_PASSWORD}_FILE" in own:
+        del own[f"{_PASSWORD}_FILE"]
         own[_PASSWORD] = new_secrets[_SECRET].decode().strip()
     return own | application_variables(settings)
 

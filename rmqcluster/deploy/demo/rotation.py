@@ -113,6 +113,8 @@ def publish(demo: DemoState, owner: Owner, say: Say) -> None:
     values = pending(demo)
     if "redis" in values:
         services.write_redis_configuration(demo, values["redis"].decode().strip(), owner)
+    if "application" in values:
+        _copy_application_password(demo, owner)
     for name, value in values.items():
         _write(demo.secret_file(name), value, owner)
     if "redis" in values:
@@ -121,6 +123,17 @@ def publish(demo: DemoState, owner: Owner, say: Say) -> None:
         tasks.stop_clients(demo, say)
     for name in values:
         demo.next_secret_file(name).unlink()
+
+
+def _copy_application_password(demo: DemoState, owner: Owner) -> None:
+    """Give each member its own copy of the password that it was started with, since it is not restarted for a new one.
+
+    Otherwise its next start would mix the new password with its older applications, and the cluster would not know that
+    it has superseded this mixture.
+    """
+    for node in demo.nodes:
+        own_copy = demo.files_directory(node) / f"application{state.SECRET_SUFFIX}"
+        _write(own_copy, demo.secret_file("application", node).read_bytes(), owner)
 
 
 def _write(path: Path, value: bytes, owner: Owner) -> None:

@@ -163,9 +163,8 @@ def validated(fleet: HostFleet, wanted: WantedHosts, *, everywhere: bool = False
     """Have each host that is to change validate its files, and return a plan with only refusals and warnings."""
 
     def is_due(facts: HostFacts) -> bool:
-        return (
-            everywhere or facts.member.is_stopped or any([*wanted.differences(facts), *wanted.other_definitions(facts)])
-        )
+        without_restart = [*wanted.other_definitions(facts), *wanted.other_applications(facts), *wanted.renewals(facts)]
+        return everywhere or facts.member.is_stopped or any([*wanted.differences(facts), *without_restart])
 
     def validate(name: str) -> tuple[list[str], list[str]]:
         host = fleet.hosts[name]

@@ -12,7 +12,7 @@ from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.timed_http import login
 from rmqcluster.deploy.demo.state import HOST
 from tests.support.builders.broker_given import REPOSITORY
-from tests.support.clusters.demo_checks import certificate, certificates_of, tls_ports
+from tests.support.clusters.demo_checks import certificate, certificates_of
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.drivers.traffic import counted, goes_on
@@ -106,7 +106,9 @@ def test_a_renewed_certificate_is_served_at_once(demo):
     before = certificates_of(demo.state)
     with counted(demo.servers()) as ledger:
         assert "did not confirm" not in demo.run("--demo", "rotate", "certificates")
-        assert before.isdisjoint(certificate(port, demo.state.tls_file("ca")) for port in tls_ports(demo.state))
+        assert before.isdisjoint(certificates_of(demo.state))
+        ports = [port for member in demo.state.nodes for port in (member.amqps_port, member.management_tls_port)]
+        assert before.isdisjoint(certificate(port, demo.state.tls_file("ca")) for port in ports)
         goes_on(ledger)
     assert demo.brokers() == brokers
     assert demo.json(*UP, "--plan")["steps"] == []

@@ -15,7 +15,7 @@ from rmqcluster.deploy.hosts.machine import Machine
 from rmqcluster.deploy.hosts.project import HostsProject, host_of
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.hosts.systemd import Systemd
-from rmqcluster.deploy.rollout import planner
+from rmqcluster.deploy.rollout import applications, planner
 from rmqcluster.deploy.rollout.model import Observed
 from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
 from rmqcluster.deploy.swarm.project import environment
@@ -166,7 +166,7 @@ class MockSite(ExitStack):
     def plan(self):
         """Return the planner's plan for a cluster in which all running members serve."""
         deployment = self.change().platform.observe()
-        return planner.plan(Observed(deployment, serving(*self.fleet.started)))
+        return planner.plan(applications.settled(Observed(deployment, serving(*self.fleet.started))))
 
     def steps(self) -> list[str]:
         return [f"{step.kind} {' '.join(step.names)}".strip() for step in self.plan().steps]

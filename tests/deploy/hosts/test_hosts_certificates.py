@@ -9,6 +9,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from rmqcluster.deploy.hosts import certificates, layout
 from rmqcluster.deploy.pki import contents, issuing
 from rmqcluster.deploy.pki.model import AuthorityStage
+from rmqcluster.deploy.rollout import renewal
 from rmqcluster.errors import ConfigurationError
 from tests.deploy.hosts.mock_hosts import REDIS, THREE
 from tests.support.public_ca import PublicCa
@@ -115,3 +116,25 @@ def test_after_an_expiry_redis_is_renewed_first(fresh, monkeypatch, mode, life, 
         fresh.deploy(REDIS, *THREE)
 
     assert fresh.steps() == [f"deploy {REDIS}", *steps]
+
+
+def test_a_renewal_replaces_the_files_of_running_members(secured, monkeypatch):
+    old = installed(secured, layout.CERTIFICATE)
+    units = {name: host.units.get(layout.UNIT) for name, host in secured.hosts.items()}
+    reloaded = []
+    monkeypatch.setattr(renewal, "reload", lambda _platform, nodes, _say: reloaded.extend(nodes))
+    secured.change(renew=True)
+    assert secured.steps() == [f"deploy {REDIS} {renewal.NAME}"]
+
+    secured.deploy(REDIS, renewal.NAME)
+
+    assert installed(secured, layout.CERTIFICATE) != old
+    assert reloaded == [f"rabbit@{name}" for name in THREE]
+    assert units == {name: host.units.get(layout.UNIT) for name, host in secured.hosts.items()}
+    assert secured.steps() == []
+
+
+@pytest.mark.parametrize("name", ["mq.example.org", "192.0.2.7"])
+def test_a_certificate_with_another_name_needs_restarts(secured, name):
+    secured.set(TLS_NAMES=name)
+    assert secured.steps() == RESTARTS

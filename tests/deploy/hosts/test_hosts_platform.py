@@ -37,7 +37,7 @@ def test_a_new_cluster_is_deployed_at_once_and_is_then_up_to_date(fresh):
 def test_a_killed_change_is_continued_and_its_secret_arrives_intact_but_is_not_shown(site):
     password = """a 'b' "c" \\n $(d) # é"""
     site.set(MQ_APP1_PASS=password, RMQCLUSTER_LOG="json")
-    assert site.plan().differences == ("MQ_APP1_PASS: changed", "RMQCLUSTER_LOG: not set -> json")
+    assert site.plan().differences == ("RMQCLUSTER_LOG: not set -> json", "MQ_APP1_PASS: changed")
 
     site.deploy("mq1")
 
@@ -201,3 +201,16 @@ def test_a_host_tells_whether_its_broker_was_killed(site):
     site.hosts["mq2"].write(f"/var/lib/rabbitmq/mnesia/rmqcluster/{fleet.facts['mq2'].node}/unclean", "")
 
     assert fleet.call(fleet.started, "was_killed", fleet.project.identity) == {"mq1": False, "mq2": True, "mq3": False}
+
+
+def test_a_new_application_restarts_no_member_and_reaches_the_hosts_settings_last(site):
+    site.set(MQ_APP2_USER="blog", MQ_APP2_PASS="canary")
+    platform = site.change().platform
+    seat = platform.observe().seat("mq2")
+    assert (seat.differences, seat.applications) == ((), ("MQ_APP2_PASS: set", "MQ_APP2_USER: set"))
+
+    platform.tidy()
+
+    after = site.change().platform.observe().seat("mq2")
+    assert (after.differences, after.applications, after.instance) == ((), (), seat.instance)
+    assert site.fleet.facts["mq2"].settings["MQ_APP2_PASS"] == "canary"

@@ -45,6 +45,7 @@ class FakeSwarm(FakeEngine):
     previous: dict = field(default_factory=dict)
     rejects: str = ""  # a task whose description has these words
     takes_definitions: bool = False
+    takes_applications: bool = False
     logged_in: Completed = field(default_factory=lambda: Completed(0, b"1", b""))
 
     @property
@@ -147,7 +148,7 @@ class FakeSwarm(FakeEngine):
         }
         lacking = next((f"{node} is missing" for node, one in members.items() if not one.ready), "")
         found = Survey(members, tuple(members), "rabbit@rabbitmq1", "", lacking, lacking, provisioned=True)
-        found = replace(found, takes_definitions=self.takes_definitions)
+        found = replace(found, takes_definitions=self.takes_definitions, takes_applications=self.takes_applications)
         return Completed(0, json.dumps(asdict(found)).encode())
 
     def post(self, kind, found, spec, **options):

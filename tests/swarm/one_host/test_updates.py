@@ -39,6 +39,33 @@ def test_x3_up_restarts_one_broker_after_the_other(stack: Stack) -> None:
     host.docker("exec", after["rabbitmq2"], "rabbitmqctl", "authenticate_user", worker, password)
 
 
+def test_an_application_is_added_and_gets_a_new_password_without_a_restart(stack: Stack) -> None:
+    host = stack.swarm.manager
+    before = {name: stack.container(name, host) for name in BROKERS}
+    stack.set(MQ_APP2_USER="blog", MQ_APP2_VHOST="blog", MQ_APP2_PASS="the-blogs-first-password")
+    old = stack.secrets()
+    with stack.under_load():
+        said = stack.succeeds("up") + stack.succeeds("rotate", "MQ_APP1_PASS", "MQ_APP2_PASS")
+    new = stack.secrets()
+    assert "add account blog" in said
+    assert before == {name: stack.container(name, host) for name in BROKERS}
+
+    for name in BROKERS:  # each comes back with its old settings, and the lease moves
+        host.docker("kill", before[name])
+        stack.await_new_container(name, host, before[name], COMES_BACK_SECONDS)
+        stack.await_whole()
+    for variable, user in (("MQ_APP1_PASS", "app1"), ("MQ_APP2_PASS", "blog")):
+        assert old[variable] not in said
+        assert new[variable] not in said
+        doctor = host.run(*stack.command(["doctor", "--connect", "--account", user], stack.directory), seconds=120)
+        assert re.search(rf"{user} at .* came back", " ".join(doctor.stdout.split())), doctor.stdout + doctor.stderr
+    assert "up to date" in stack.succeeds("up")
+
+    stack.set(MQ_APP1_PASS=old["MQ_APP1_PASS"])
+    assert "rotated out (MQ_APP1_PASS)" in stack.run_swarm("up", "--yes").stderr
+    stack.set(MQ_APP1_PASS=new["MQ_APP1_PASS"])
+
+
 def test_x2_a_raw_deployment_restarts_all_at_once_and_recovers(stack: Stack) -> None:
     """X2: `docker stack deploy` with one changed line: an outage, said as one, and then everything is there again."""
     host = stack.swarm.manager

@@ -63,19 +63,27 @@ def read(engine: Engine, prepared: Prepared, deployment: Deployment) -> SecretHi
     recorded = specs.labels_of(record) if record else {}
     if services and prepared.applications is not None:
         passwords = {key: declared[key]["name"] for key in names if applications.is_password(key)}
-        services.append(_in_brokers(passwords, engine.secrets(project.stack), recorded))
+        services = _with_brokers(services, passwords, engine.secrets(project.stack).keys() - recorded.keys())
     return compared(wanted, names, services, recorded, arriving)
 
 
-def _in_brokers(wanted: Mapping[str, str], existing: Collection[str], recorded: Collection[str]) -> ServiceSecrets:
-    """Return the versions of the applications' passwords that the brokers may have, as if those were a service.
+def _with_brokers(
+    services: list[ServiceSecrets], passwords: Mapping[str, str], unreplaced: Collection[str]
+) -> list[ServiceSecrets]:
+    """Add the versions of the applications' passwords that the brokers may have, as if those were a service.
 
-    The members' own say little, because these passwords change without a restart. But each has its secret in Swarm.
+    What the members have and had says little, because these passwords change without a restart. But one that was
+    applied has its secret in Swarm, among the `unreplaced`. `passwords` has the wanted version by key.
     """
-    versions = {
-        key: frozenset(containers.versions(name, existing)).difference(recorded) for key, name in wanted.items()
-    }
-    return ServiceSecrets({key: in_use for key, in_use in versions.items() if in_use}, {})
+    applied = {key for key, version in passwords.items() if version in unreplaced}
+    in_brokers = _by_key(
+        (key, version) for key, wanted in passwords.items() for version in containers.versions(wanted, unreplaced)
+    )
+    histories = (
+        ServiceSecrets(service.now, {key: versions for key, versions in service.before.items() if key not in applied})
+        for service in services
+    )
+    return [*histories, ServiceSecrets(in_brokers, {})]
 
 
 def compared(

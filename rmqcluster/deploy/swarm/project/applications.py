@@ -5,7 +5,7 @@ from typing import Any
 
 from rmqcluster.base.config.applications import application_variables, is_application_variable
 from rmqcluster.deploy.swarm.compose import stack_file
-from rmqcluster.deploy.swarm.compose.stack_label import ServiceChange, slow_hash
+from rmqcluster.deploy.swarm.compose.stack_label import ServiceChange
 from rmqcluster.deploy.swarm.project.wanted import Project
 
 
@@ -23,12 +23,10 @@ def wanted_variables(project: Project, stack: stack_file.Stack) -> dict[str, str
     for name in first.keys() - variables.keys():
         variable = name.removesuffix("_FILE")
         key = variable.lower()
-        password = project.variables.get(variable, "")
-        value_hash = slow_hash(project.stack, password.encode(errors="surrogateescape"))
         secret_name = stack["secrets"].get(key, {}).get("name", "")
-        if first[name] != f"/run/secrets/{key}" or value_hash not in secret_name:
+        if first[name] != f"/run/secrets/{key}" or project.hash_of(variable) not in secret_name:
             return None
-        variables[variable] = password
+        variables[variable] = project.variables.get(variable, "")
     return variables
 
 

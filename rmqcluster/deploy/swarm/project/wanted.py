@@ -342,7 +342,7 @@ class Project:
         for key, name in secrets.items():
             declaration = stack["secrets"][key]
             if not declaration.get("external"):
-                digest = self._hash(name)
+                digest = self.hash_of(name)
                 swarm_name = stack_contents.hashed_name(declaration.get("name") or f"{self.stack}_{key}", digest)
                 stack["secrets"][key] = {"external": True, "name": swarm_name}
         # A variable counts as used if it is mentioned in what remains of the files.
@@ -406,10 +406,10 @@ class Project:
                     or (name and self.variables.get(key.upper()))
                 ):
                     secrets[key] = str(declaration.get("environment") or key.upper())
-                    hashes[hash_variable] = self._hash(secrets[key])
+                    hashes[hash_variable] = self.hash_of(secrets[key])
         return hashes, secrets
 
-    def _hash(self, variable: str) -> str:
+    def hash_of(self, variable: str) -> str:
         """Return the slow hash of a variable's value, for the name of its secret."""
         return slow_hash(self.stack, self.variables.get(variable, "").encode(errors="surrogateescape"))
 
