@@ -25,7 +25,9 @@ SETTLE_SECONDS = 45.0
 class HostsChange:
     """One change of the hosts to what `fleet.project` describes. Making it issues the certificates that are due."""
 
-    def __init__(self, fleet: HostFleet, *, renew: bool = False, reuse_secrets: bool = False) -> None:
+    def __init__(
+        self, fleet: HostFleet, *, renew: bool = False, reuse_secrets: bool = False, say: Say = lambda _: None
+    ) -> None:
         project = fleet.project
         mode = next_mode(project.tls, {facts.tls for facts in fleet.started.values()})
         files = project.read_files()
@@ -33,7 +35,7 @@ class HostsChange:
         self._wanted = WantedHosts(
             project, release.running(), files, mode, certificates.issue(fleet, mode, renew=renew)
         )
-        self.platform = HostsPlatform(fleet, self._wanted)
+        self.platform = HostsPlatform(fleet, self._wanted, say)
         self._refusals = [*preflight.host_refusals(fleet, self._wanted)] or [*self.platform.moves.refusals()]
         if not reuse_secrets:
             self._refusals += preflight.secret_refusals(fleet, self._wanted)

@@ -7,7 +7,7 @@ Replaced versions are recorded as the labels of the config `replaced.STACK`, whi
 does not have the stack's label, so it outlasts `down`, and the tidying up that earlier releases do.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -17,9 +17,10 @@ from rmqcluster.deploy.rollout.model import Deployment
 from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, group_of
 from rmqcluster.deploy.swarm.compose.stack_label import RENDERED_LABEL
 from rmqcluster.deploy.swarm.deploy.up import Prepared
-from rmqcluster.deploy.swarm.engine import specs
+from rmqcluster.deploy.swarm.engine import containers, specs
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, Service
+from rmqcluster.deploy.swarm.project import applications
 from rmqcluster.deploy.swarm.project.tls_stages import SERVERS, TRUSTS
 
 VERSIONS_MAX = 2000  # only the newest are kept, which covers over a hundred rotations of all secrets
@@ -59,7 +60,30 @@ def read(engine: Engine, prepared: Prepared, deployment: Deployment) -> SecretHi
     arriving = {name for name, version in rotating.items() if version == deployment.fingerprints.get(name, "")}
     record = specs.find_config(engine, _record_name(project.stack))
     services = [_held(engine, service) for service in engine.services(project.stack).values()]
-    return compared(wanted, names, services, specs.labels_of(record) if record else {}, arriving)
+    recorded = specs.labels_of(record) if record else {}
+    if services and prepared.applications is not None:
+        passwords = {key: declared[key]["name"] for key in names if applications.is_password(key)}
+        services = _with_brokers(services, passwords, engine.secrets(project.stack).keys() - recorded.keys())
+    return compared(wanted, names, services, recorded, arriving)
+
+
+def _with_brokers(
+    services: list[ServiceSecrets], passwords: Mapping[str, str], unreplaced: Collection[str]
+) -> list[ServiceSecrets]:
+    """Add the versions of the applications' passwords that the brokers may have, as if those were a service.
+
+    What the members have and had says little, because these passwords change without a restart. But one that was
+    applied has its secret in Swarm, among the `unreplaced`. `passwords` has the wanted version by key.
+    """
+    applied = {key for key, version in passwords.items() if version in unreplaced}
+    in_brokers = _by_key(
+        (key, version) for key, wanted in passwords.items() for version in containers.versions(wanted, unreplaced)
+    )
+    histories = (
+        ServiceSecrets(service.now, {key: versions for key, versions in service.before.items() if key not in applied})
+        for service in services
+    )
+    return [*histories, ServiceSecrets(in_brokers, {})]
 
 
 def compared(
