@@ -19,8 +19,8 @@ NORMAL_CLOSURE = b"\x88.\x03\xe8"  # a pattern for WebSocket's close frame with 
 class Peer:
     """With a `subprotocol`, over WebSocket. What it has heard includes the framing."""
 
-    def __init__(self, port, subprotocol=None):
-        self._socket = socket.create_connection((HOST, port), PATIENCE_SECONDS)
+    def __init__(self, port, subprotocol=None, host=HOST):
+        self._socket = socket.create_connection((host, port), PATIENCE_SECONDS)
         self._is_web, self.heard = False, b""
         if subprotocol:
             lines = ["GET /ws HTTP/1.1", f"Host: {HOST}", "Upgrade: websocket", "Connection: Upgrade"]
@@ -102,9 +102,9 @@ def _text(value):
     return struct.pack("!H", len(value)) + value.encode()
 
 
-def mqtt_login(port, vhost, user, password, subprotocol=None, client="client", is_clean=True):
+def mqtt_login(port, vhost, user, password, subprotocol=None, client="client", is_clean=True, host=HOST):
     """Does not wait for MQTT_ACCEPTED."""
-    peer = Peer(port, subprotocol)
+    peer = Peer(port, subprotocol, host)
     names = _text(f"{client}{port}") + _text(f"{vhost}:{user}")
     login = _text("MQTT") + bytes([4, 0xC2 if is_clean else 0xC0, 0, 0]) + names + _text(password)
     peer.send(bytes([0x10, len(login)]) + login)

@@ -43,8 +43,9 @@ class _SshEnd:
 class MemberMoves:
     """The moves that the fleet's hosts call for, of which there are usually none."""
 
-    def __init__(self, fleet: HostFleet) -> None:
+    def __init__(self, fleet: HostFleet, say: Say) -> None:
         self._fleet = fleet
+        self._say = say
 
     def differences(self, member: str) -> list[str]:
         """Return the plan's line for a member that has to move."""
@@ -102,7 +103,7 @@ class MemberMoves:
     def copy_ahead(self, member: str, say: Say) -> None:
         """Copy the data of a member that serves. Raises CommandFailed."""
         try:
-            transfer.send(self._route(member), Action.SEND_AHEAD, say)
+            transfer.send_ahead(self._route(member), say)
         except CommandFailed as error:
             raise _failure(member, error, "It was not stopped") from error
 
@@ -178,7 +179,7 @@ class MemberMoves:
         route = self._route(member)
         origin.call("stop", layout.UNIT)
         try:
-            transfer.send(route, Action.HAND_OVER, lambda _: None)
+            transfer.hand_over(route, member, self._say)
         except (CommandFailed, PlatformUnavailable) as error:
             if not self._fleet.facts[holder].is_installed:
                 raise _failure(member, error, "It is stopped") from error

@@ -45,7 +45,7 @@ class HostsPlatform:
         self._wanted = wanted
         self._ordered: set[str] = set()  # the revisions that this command has given to members
         self._has_switched_cookie = False
-        self.moves = MemberMoves(fleet)
+        self.moves = MemberMoves(fleet, say)
 
     def commit(self) -> None:
         """Record the hosts as this cluster's, once the operator has agreed, so that a later command finds them all."""

@@ -46,7 +46,7 @@ def _act(settings: Settings, action: Action, arguments: Sequence[str]) -> str:
                 handover.hand_over(settings, receiver, _say)
         case _:
             raise ValueError(f"wrong arguments for {action}")
-    return "its data is copied" if action is Action.SEND_AHEAD else "done"
+    return "done"
 
 
 def main(identity: str, action: str, *arguments: str) -> int:

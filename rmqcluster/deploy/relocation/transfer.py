@@ -82,8 +82,18 @@ def inspect(end: End) -> DataCopy:
         raise CommandFailed(f"{end.name}: its report did not arrive. Try again") from None
 
 
-def send(route: Route, action: Action, say: Say) -> None:
-    """Copy the data with `SEND_AHEAD` or `HAND_OVER`, and pass the progress to `say`. Raises CommandFailed."""
+def send_ahead(route: Route, say: Say) -> None:
+    """Copy the data of a member that serves, and pass the progress to `say`. Raises CommandFailed."""
+    _send(route, Action.SEND_AHEAD, say)
+
+
+def hand_over(route: Route, member: str, say: Say) -> None:
+    """Wait for a member to stop, copy the rest of its data, and make that the valid copy. Raises CommandFailed."""
+    say(f"  {member} is stopped for the rest of the copy")
+    _send(route, Action.HAND_OVER, lambda progress: say(f"  {member}: {progress}"))
+
+
+def _send(route: Route, action: Action, say: Say) -> None:
     from rmqcluster.deploy.pki import issuing  # the hosts have no `cryptography`
 
     key = issuing.new_shared_key().as_pem()

@@ -153,7 +153,7 @@ class Swarm:
         for host in others:
             host.docker("swarm", "join", "--advertise-addr", host.address, "--token", token, f"{first.address}:2377")
         if others:
-            for host, label in zip(self.hosts, LABELS, strict=True):
+            for host, label in zip(self.hosts[: len(LABELS)], LABELS, strict=True):
                 first.docker("node", "update", "--label-add", f"{label}=true", host.name)
         self.await_states("Ready")
 

@@ -71,11 +71,11 @@ class MemberMoves:
     def copy_ahead(self, name: str, say: Say) -> None:
         """Copy the data of a member that serves. Raises CommandFailed."""
         try:
-            transfer.send(self._begin(name), Action.SEND_AHEAD, say)
+            transfer.send_ahead(self._begin(name), say)
         except CommandFailed as error:
             raise _failure(name, error, "It was not stopped") from error
 
-    def complete(self, name: str) -> bool:
+    def complete(self, name: str, say: Say) -> bool:
         """Stop this service if it is a member that moves, and bring the rest of its data over. Tell whether it was.
 
         If that fails, the member is started again where it was. Raises CommandFailed or OperationRefused.
@@ -90,7 +90,7 @@ class MemberMoves:
             service = self._service(name)
             specs.scale(self._engine, service.id, 0)
             try:
-                transfer.send(route, Action.HAND_OVER, lambda _: None)  # it waits for the member to stop
+                transfer.hand_over(route, name, say)
             except (CommandFailed, PlatformUnavailable) as error:
                 specs.scale(self._engine, service.id, 1)  # its supervisor refuses if the other copy is valid by now
                 raise _failure(name, error, f"It is started again on {route.source.name}") from error

@@ -211,7 +211,7 @@ class SwarmPlatform:
         """
         self.guard()
         engine = self._engine
-        moved = [name for name in names if self.moves and self.moves.complete(name)]
+        moved = [name for name in names if self.moves and self.moves.complete(name, self._say)]
         before = self._engine.services(self._stack)
         for name in names:
             self._ignore_tasks(name, before.get(name))
