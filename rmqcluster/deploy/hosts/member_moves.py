@@ -21,8 +21,6 @@ from rmqcluster.deploy.relocation.copies import Role
 from rmqcluster.deploy.relocation.transfer import Action, Progress, Route
 from rmqcluster.errors import CommandFailed, PlatformUnavailable
 
-LISTEN = ""  # on all addresses, as the broker does on the same port
-
 
 @dataclass(frozen=True, slots=True)
 class _SshEnd:
@@ -194,7 +192,7 @@ class MemberMoves:
         if self._is_alias(address):  # the member is going back, and that name still means its present host
             address = fleet.hosts[member].call("own_address", fleet.facts[holder].host_name)
         port = firewall.dist_port(Reader(fleet.project.member_settings, None, lenient=True))
-        return Route(self._end(holder), self._end(member), address, port, LISTEN)
+        return Route(self._end(holder), self._end(member), address, port)
 
     def _is_alias(self, name: str) -> bool:
         return any(name in facts.aliases for facts in self._fleet.facts.values())

@@ -53,13 +53,12 @@ class End(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """The way of the data. The sender connects to `address`, and the receiver listens on `listen`, or everywhere."""
+    """The way of the data. The sender connects to `address`, and the receiver listens on all of its addresses."""
 
     source: End
     target: End
     address: str
     port: int
-    listen: str = ""
 
 
 def python_arguments(identity: Mapping[str, str], arguments: Sequence[str]) -> list[str]:
@@ -99,7 +98,7 @@ def _send(route: Route, action: Action, say: Say) -> None:
     key = issuing.new_shared_key().as_pem()
     port = str(route.port)
     with ExitStack() as ends:
-        receiver = ends.enter_context(route.target.running((Action.RECEIVE, route.listen, port), key))
+        receiver = ends.enter_context(route.target.running((Action.RECEIVE, "", port), key))
         sender = ends.enter_context(route.source.running((action, route.address, port), key))
         _follow({route.source.name: sender, route.target.name: receiver}, say)
 

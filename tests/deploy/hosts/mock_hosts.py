@@ -22,6 +22,7 @@ from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.errors import PlatformUnavailable
 
 THREE = ("mq1", "mq2", "mq3")
+HOSTS = "127.0.0.1 localhost\n10.0.0.1 mq1.example.org mq1\n"
 REDIS = redis_service.NAME
 
 
@@ -36,6 +37,7 @@ class MockHost(Systemd):
         self.blocked_ports = ()
         self.loopback_ports = ()
         (root / "run").mkdir(parents=True)
+        self.write(layout.HOSTS_FILE, HOSTS)
         self.install_rabbitmq("4.2.5")
 
     def install_rabbitmq(self, version: str) -> None:
@@ -85,6 +87,16 @@ class MockMachine(Machine):
 
     def unresolved(self, names):
         return [name for name in names if name not in self._hosts]
+
+    def addresses_of(self, host):
+        return [f"10.0.0.{host[-1]}"]
+
+    def own_address(self, peer):
+        return self._name
+
+    def start_transfer(self, identity, arguments, key):
+        """Run the real program, with both of its ends on loopback."""
+        super().start_transfer(identity, [arguments[0], "127.0.0.1", *arguments[2:]] if key else arguments, key)
 
     def reaches(self, host, ports):
         return layout.REDIS_UNIT in self._hosts.get(host, self._systemd).units
@@ -166,7 +178,9 @@ class MockSite(ExitStack):
     def plan(self):
         """Return the planner's plan for a cluster in which all running members serve."""
         deployment = self.change().platform.observe()
-        return planner.plan(applications.settled(Observed(deployment, serving(*self.fleet.started))))
+        return planner.plan(
+            applications.settled(Observed(deployment, serving(*(facts.name for facts in self.fleet.started.values()))))
+        )
 
     def steps(self) -> list[str]:
         return [f"{step.kind} {' '.join(step.names)}".strip() for step in self.plan().steps]

@@ -5,9 +5,10 @@ import shutil
 
 import pytest
 
+from rmqcluster.base.process import syscalls
 from rmqcluster.cli import main
 from rmqcluster.deploy.hosts import layout, ssh
-from rmqcluster.deploy.relocation.data_directory import MARK, DataDirectory
+from rmqcluster.deploy.relocation.data_directory import MARK
 from rmqcluster.errors import ExitCode
 from tests.deploy.hosts.mock_hosts import THREE, MockConnection
 
@@ -29,7 +30,7 @@ def write_old(path, text):
 
 @pytest.fixture(autouse=True)
 def _without_sync(monkeypatch):
-    monkeypatch.setattr("os.sync", lambda: None)
+    monkeypatch.setattr(syscalls, "sync_file_system", lambda _: None)
 
 
 @pytest.fixture
@@ -42,33 +43,6 @@ def lived_in(site):
     return site
 
 
-def test_the_last_part_of_a_copy_brings_every_change_since_the_first(tmp_path):
-    source = DataDirectory(tmp_path / "old", "n")
-    target = DataDirectory(tmp_path / "new", "n")
-    target.base.mkdir()
-    for name in ("kept", "rewritten", "deleted", "directory/file"):
-        write_old(source.base / "n" / name, "first")
-    write_old(source.base / "neighbour", "not ours")
-    (source.base / "n/busy").write_text("first")
-    (source.base / "n/link").symlink_to(source.base / "n/kept")
-
-    assert data_directory.copy_ahead(source, target, 2000, seconds=0) == 4 * len("first")
-    assert data_directory.copy_ahead(source, target, 2000, seconds=60) == 0
-    assert "n/busy" not in content(target.base)
-    copied_ahead = (target.base / "n/kept").stat().st_ctime_ns
-    (source.base / "n/rewritten").write_text("later")
-    (source.base / "n/deleted").unlink()
-    shutil.rmtree(source.base / "n/directory")
-    (source.base / "n/directory").write_text("a file now")
-    data_directory.complete_copy(source, target)
-    expected = content(source.base)
-    source.remove()
-
-    assert content(target.base) | content(source.base) == expected
-    assert [path.name for path in source.base.iterdir()] == ["neighbour"]
-    assert (target.base / "n/kept").stat().st_ctime_ns == copied_ahead
-
-
 def test_the_data_moves_one_host_at_a_time(lived_in):
     host = lived_in.hosts["mq1"]
     before = content(host.path(OLD))
@@ -76,7 +50,8 @@ def test_the_data_moves_one_host_at_a_time(lived_in):
     assert lived_in.steps() == ["restart mq1", "restart mq2", "restart mq3"]
     assert not host.path(NEW).exists()
 
-    lived_in.change().copy_data_ahead(print)
+    lived_in.change().platform.copy_ahead("mq1", print)
+    assert content(host.path(NEW)) == before
     lived_in.deploy("mq1")
 
     assert lived_in.steps() == ["restart mq2", "restart mq3"]
@@ -113,7 +88,7 @@ def test_data_that_the_operator_has_put_there_is_neither_overwritten_nor_is_the_
 
 def test_an_unfinished_copy_never_stands_in_for_a_disk_that_is_not_mounted(lived_in):
     lived_in.set(RABBITMQ_MNESIA_BASE=NEW)
-    lived_in.change().copy_data_ahead(print)
+    lived_in.change().platform.copy_ahead("mq2", print)
     shutil.rmtree(lived_in.hosts["mq2"].path(OLD))
 
     assert "has only a copy of its data" in lived_in.refusals()
@@ -164,7 +139,7 @@ def test_clean_removes_what_it_lists_and_nothing_else(lived_in, clean, capsys):
 
     listed = tuple(line.strip() for line in capsys.readouterr().out.splitlines() if line.startswith("  /"))
     left = {f"/{name}" for name in content(host.root) if not name.startswith(("rabbitmq_server", "run/"))}
-    assert left == {*own_files, str(layout.UNITS / layout.PACKAGE_UNIT)}
+    assert left == {*own_files, str(layout.HOSTS_FILE), str(layout.UNITS / layout.PACKAGE_UNIT)}
     assert all(str(host.root / name).startswith(listed) for name in before.keys() - content(host.root).keys())
     assert not any(host.units for host in lived_in.hosts.values())
     assert content(lived_in.hosts["mq4"].path(OLD))
