@@ -54,6 +54,7 @@ nav:
           - queues.md
           - versions.md
           - scale.md
+          - move.md
           - tls.md
           - rotate.md
       - Maintain:

@@ -86,8 +86,11 @@ class HostsChange:
         if checks.refusals:
             return checks
         observer = Observer(self.platform, remove_leftovers=remove_leftovers)
-        if self._fleet.started and (refusals := tuple(preflight.membership_refusals(self._fleet, observer.survey()))):
-            return replace(checks, refusals=refusals)
+        survey = observer.survey() if self._fleet.started else None
+        refusals = [*self.platform.moves.unreachable_data(survey.listed if survey else None)]
+        refusals += preflight.membership_refusals(self._fleet, survey) if survey else ()
+        if refusals:
+            return replace(checks, refusals=tuple(dict.fromkeys(refusals)))
         plan = observer.plan()
         afterwards = (*plan.afterwards, *self.platform.moves.consequences(), *self._remaining_tls())
         return replace(plan, warnings=(*checks.warnings, *plan.warnings), afterwards=afterwards)

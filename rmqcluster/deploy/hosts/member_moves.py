@@ -4,7 +4,7 @@ A member is wanted on the host that has its name in the fleet. Its *origins* are
 data, and its *holder* is the one with the valid copy.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
@@ -79,11 +79,7 @@ class MemberMoves:
         fleet = self._fleet
         for member in fleet.wanted:
             facts = fleet.facts[member]
-            silent = [fleet.failures.get(host) for host, name in fleet.former_members.items() if name == member]
-            if any(silent) and fleet.facts[fleet.holder(member)].data.role is not Role.UNMARKED:
-                yield from filter(None, silent)
-                yield f"{member}: the host with its data does not answer. If it is gone for good, see docs/move.md"
-            elif fleet.origins(member) or facts.data.is_marked:
+            if fleet.origins(member) or facts.data.is_marked:
                 yield from (f"{member}: {reason}" for reason in self._obstacles(member))
             if facts.own_name in fleet.hosts:
                 yield f"{member}: {facts.own_name} is the name of another member. Give that host a name of its own"
@@ -97,6 +93,16 @@ class MemberMoves:
         redis = fleet.facts.get(fleet.redis_host or "")
         if redis and self._is_alias(redis.host_name) and fleet.holder(redis.name) != redis.name:
             yield f"{redis.host_name} still means another host. Until its member is back, name another in {REDIS_ON}"
+
+    def unreachable_data(self, listed: Collection[str] | None) -> Iterator[str]:
+        """Yield a refusal for each member whose data may be on a silent host, unless the cluster has forgotten it."""
+        fleet = self._fleet
+        for destination, member in fleet.former_members.items():
+            if destination in fleet.failures and member in fleet.wanted:
+                facts = fleet.facts[fleet.holder(member)]
+                if facts.data.role is not Role.UNMARKED and (listed is None or facts.node in listed):
+                    yield fleet.failures[destination]
+                    yield f"{member}: its data may be there. If that host is gone for good, see docs/move.md"
 
     def copy_ahead(self, member: str, say: Say) -> None:
         """Copy the data of a member that serves. Raises CommandFailed."""

@@ -107,7 +107,11 @@ def test_a_silent_old_host_is_not_replaced_by_a_blank_one(moving):
     moving.hosts["mq1"].is_reachable = False
     moving.hosts["mq1"].units.clear()
 
-    assert "mq1: the host with its data does not answer" in moving.refusals()
+    moves = moving.change().platform.moves
+
+    for listed in (None, ["rabbit@mq1"]):
+        assert "mq1: its data may be there" in "\n".join(moves.unreachable_data(listed))
+    assert not list(moves.unreachable_data(["rabbit@mq2", "rabbit@mq3"]))
 
 
 def test_a_host_that_asks_dns_first_is_refused(moving):
