@@ -1,5 +1,7 @@
 """An edit of a member's placement, on a Swarm in memory whose volumes are reduced to their marks."""
 
+# ruff: noqa: F811 - fixtures
+
 import itertools
 from dataclasses import replace
 
