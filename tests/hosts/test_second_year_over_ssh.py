@@ -100,7 +100,7 @@ def test_a_member_moves_to_a_fourth_host_although_up_is_killed(shop):
     assert_nothing_is_lost(shop)
     assert shop.invocations().items() > others.items()
     assert old.type("find /var/lib/rabbitmq/mnesia /etc/rmqcluster /opt/rmqcluster* -type f || true") == ""
-    assert " mq4:5672" in shop.type("haproxy")
+    assert "server mq1 mq4:5672" in shop.type("haproxy")
     assert "up to date" in shop.type("up", "--plan")
 
 

@@ -55,7 +55,7 @@ def _proxy_of_hosts(target: HostsTarget) -> ProxySetup:
     hosts = _member_hosts(target)
     settings = target.session.settings
     management = management_endpoint(settings)
-    members = [ProxyMember(host, host, management.port, settings.http_port) for host in hosts]
+    members = [ProxyMember(name, host, management.port, settings.http_port) for name, host in hosts.items()]
     enabled_plugins = plugins.listed(settings.paths.enabled_plugins)
     operator_settings = operator_conf.read(settings.paths)
     ports = haproxy.client_ports(
@@ -65,20 +65,20 @@ def _proxy_of_hosts(target: HostsTarget) -> ProxySetup:
     return proxy_host.adapted(setup)
 
 
-def _member_hosts(target: HostsTarget) -> list[str]:
-    """Return the members' host names, as this member's own disk records them.
+def _member_hosts(target: HostsTarget) -> dict[str, str]:
+    """Return the members' hosts by the members' names, as this member's own disk records them.
 
     Redis is not asked, because it must not decide where an application sends its password. Raises ConfigurationError if
     fewer hosts are known than the cluster's size.
     """
     refuse_inside_stack(target)
-    hosts = sorted({_host_of(node, target.session.settings) for node in target.session.brokers})
+    hosts = {node.partition("@")[2]: _host_of(node, target.session.settings) for node in target.session.brokers}
     if len(hosts) < (size := target.session.settings.policy.size):
         raise ConfigurationError(
             f"only {len(hosts)} of {size} members are known here. On plain hosts, type this on a member's host, "
             "as a user who can read its data. Otherwise add --demo or --stack DIR"
         )
-    return hosts
+    return dict(sorted(hosts.items()))
 
 
 def _host_of(node: str, settings: Settings) -> str:
@@ -92,7 +92,7 @@ def _host_of(node: str, settings: Settings) -> str:
 
 def environment_of_hosts(target: HostsTarget) -> AppEnvironment:
     """Return an application's settings for a cluster on plain hosts, and say which ones are left out."""
-    hosts = _member_hosts(target)
+    hosts = _member_hosts(target).values()
     settings = target.session.settings
     scheme, port = ("amqps", settings.tls.amqp_port) if settings.tls.is_on else ("amqp", settings.amqp_port)
     environment: AppEnvironment = {table.SERVERS.name: ",".join(f"{scheme}://{host}:{port}" for host in hosts)}

@@ -14,7 +14,7 @@ from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.relocation import channel, handover
-from rmqcluster.deploy.relocation.transfer import Action
+from rmqcluster.deploy.relocation.transfer import DONE, Action
 from rmqcluster.errors import ExitCode, RmqclusterError
 
 NICENESS = 10  # beside a running broker
@@ -46,7 +46,7 @@ def _act(settings: Settings, action: Action, arguments: Sequence[str]) -> str:
                 handover.hand_over(settings, receiver, _say)
         case _:
             raise ValueError(f"wrong arguments for {action}")
-    return "done"
+    return DONE
 
 
 def main(identity: str, action: str, *arguments: str) -> int:

@@ -14,6 +14,7 @@ from rmqcluster.deploy.relocation.copies import DataCopy
 from rmqcluster.errors import CommandFailed
 
 MODULE = "rmqcluster.deploy.relocation"
+DONE = "done"  # the last line of an action that has no result
 POLL_SECONDS = 0.3
 STALL_SECONDS = 900.0  # longer than the ends wait for each other, since they know the cause
 FAILURE_SECONDS = 3.0  # for the other end to fail too, which may name the cause
@@ -83,6 +84,7 @@ def inspect(end: End) -> DataCopy:
 
 def send_ahead(route: Route, say: Say) -> None:
     """Copy the data of a member that serves, and pass the progress to `say`. Raises CommandFailed."""
+    say(f"copying its data to {route.target.name}, while it serves")
     _send(route, Action.SEND_AHEAD, say)
 
 
@@ -115,7 +117,7 @@ def _follow(reports: Mapping[str, Callable[[], Progress]], say: Say) -> dict[str
         before = states[first]
         states.update({name: report() for name, report in reports.items() if states[name].code is None})
         has_advanced = states[first] != before
-        if states[first].code is None:
+        if states[first].code is None and states[first].last_line != DONE:
             tell(states[first].last_line)
 
     def has_ended(_: None) -> bool:
