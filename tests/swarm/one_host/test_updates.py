@@ -44,7 +44,7 @@ def test_an_application_is_added_and_gets_a_new_password_without_a_restart(stack
     before = {name: stack.container(name, host) for name in BROKERS}
     stack.set(MQ_APP2_USER="blog", MQ_APP2_VHOST="blog", MQ_APP2_PASS="the-blogs-first-password")
     old = stack.secrets()
-    with stack.under_load():
+    with stack.under_load(restarts=()):
         said = stack.succeeds("up") + stack.succeeds("rotate", "MQ_APP1_PASS", "MQ_APP2_PASS")
     new = stack.secrets()
     assert "add account blog" in said
