@@ -220,11 +220,12 @@ def run_restore(
     with ended_in_order(), archive.opened(file) as saved_backup:
         restore_plan = restoring.plan(site, file, saved_backup, only, skip_refused=skip_refused, options=options)
         document = reports.plan_json(saved_backup, restore_plan) | ({"file": str(file)} if is_directory else {})
-        if not (plan and as_json):
+        if plan and as_json:
+            echo_json(document)
+        else:
             click.echo(reports.plan_text(saved_backup, restore_plan), err=as_json)
+        restoring.check_unoccupied(restore_plan)
         if plan:
-            if as_json:
-                echo_json(document)
             if error := restoring.unfinished(restore_plan, restoring.Restored()):
                 raise error
             return int(ExitCode.OK)

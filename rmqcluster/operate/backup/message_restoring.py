@@ -126,7 +126,7 @@ def _check_choice(chosen: Sequence[SavedQueue], options: RestoreOptions) -> None
 
 
 def _check_targets(planned: MessagePlan, running: Inventory, *, restores_definitions: bool) -> None:
-    """Refuse a plan that lacks a queue or its virtual host, or that would add to messages without being asked to."""
+    """Refuse a plan that lacks a queue or its virtual host."""
     if planned.without_queue and not restores_definitions:
         raise _refusal(
             f"this cluster lacks {_names([queue.key for queue in planned.without_queue])}. Restore the definitions "
@@ -135,6 +135,10 @@ def _check_targets(planned: MessagePlan, running: Inventory, *, restores_definit
     vhosts = {row["name"] for row in running.rows("vhosts")}
     if new := [target.key for target in planned.targets if target.is_new and target.saved.vhost not in vhosts]:
         raise _refusal(f"this cluster lacks the virtual host of {_names(new)}. Restore with --only definitions first")
+
+
+def check_unoccupied(planned: MessagePlan, *, restores_definitions: bool) -> None:
+    """Refuse a plan that would add to messages without being asked to."""
     occupied = [target.key for target in planned.targets if target.waiting != 0]
     if occupied and not planned.options.adds and not planned.continues:
         without_messages = ". For no messages, add: --only definitions" if restores_definitions else ""

@@ -143,7 +143,8 @@ def plan(
 ) -> RestorePlan:
     """Plan the restore of `backup`, which was read from `file`. This changes nothing.
 
-    Raises an error for any failure that can be foreseen, except for refused definitions, which the plan lists.
+    Raises an error for any failure that can be foreseen, except for what the plan itself shows: refused definitions,
+    and queues that have messages (see `check_unoccupied`).
     """
     differing: list[Deviation] = []
     replicas: list[NewReplica] = []
@@ -182,6 +183,12 @@ def plan(
     facts = database.facts()
     _check_database(file, dumped, facts)
     return RestorePlan(only, differing, replicas, database, facts, skip_refused, side_effects, messages)
+
+
+def check_unoccupied(planned: RestorePlan) -> None:
+    """Raise OperationRefused if the plan would add to the messages of a queue without being asked to."""
+    if planned.messages:
+        message_restoring.check_unoccupied(planned.messages, restores_definitions=planned.has_definitions)
 
 
 def _of_messages(

@@ -185,6 +185,16 @@ def test_a_mistake_is_refused_with_its_reason(run, queues, words, code, reason):
     assert reason in output
 
 
+@pytest.mark.usefixtures("queues")
+def test_the_plan_is_shown_although_the_queues_have_messages(run):
+    run("backup", "b.zip", "--messages")
+
+    code, output = run("restore", "b.zip", "--plan")
+
+    assert code == 1
+    assert output.index("s old") < output.index("/fog orders (2, behind 2)") < output.index("add: --add")
+
+
 def test_another_series_is_refused(broker, run, queues):
     run("backup", "b.zip", "--messages")
     broker.definitions["rabbitmq_version"] = "4.4.0"
