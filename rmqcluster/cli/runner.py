@@ -124,7 +124,7 @@ def plan_printout(
     return Printout(text, document, ExitCode.OK if refusal is None else refusal.exit_code)
 
 
-def run_options(function: F) -> F:
+def run_options(function: F, *, yes_help: str = "Do not ask for confirmation.") -> F:
     """Add `--plan` and `--yes` to a command, which gets them as `options`, a `RunOptions`.
 
     That also holds `--json`, which another decorator has to add.
@@ -135,7 +135,7 @@ def run_options(function: F) -> F:
         return function(*args, options=RunOptions(only_plan, yes, as_json), **others)
 
     plan_option = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
-    return plan_option(click.option("--yes", is_flag=True, help="Do not ask for confirmation.")(with_options))  # type: ignore[return-value]
+    return plan_option(click.option("--yes", is_flag=True, help=yes_help)(with_options))  # type: ignore[return-value]
 
 
 def carry_out(proposal: Proposal, options: RunOptions) -> int:

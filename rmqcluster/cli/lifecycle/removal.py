@@ -4,6 +4,8 @@ Hosts that were installed by hand support neither, so `as_stack` raises an error
 argument.
 """
 
+from functools import partial
+
 import click
 
 from rmqcluster.base.commands import UP
@@ -55,12 +57,8 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
 
 
 @click.command()
-@click.option(
-    "--name",
-    metavar="NAME",
-    help="Confirm without a question, by giving the name that it would ask for. --yes is not enough.",
-)
-@run_options
+@click.option("--name", metavar="NAME", help="Confirm without a question, by giving the name that it would ask for.")
+@partial(run_options, yes_help="Has no effect here. To confirm in a script, use --name.")
 @json_option
 @target_options()
 def clean(target: ClusterTarget, name: str | None, options: RunOptions) -> int:
