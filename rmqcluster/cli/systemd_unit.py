@@ -1,5 +1,6 @@
 """The `systemd-unit` command, which prints the unit that runs a member on a plain host."""
 
+import os
 import re
 import sys
 from pathlib import Path
@@ -7,9 +8,11 @@ from pathlib import Path
 import click
 
 from rmqcluster import assets
-from rmqcluster.base.config.files import read_text
+from rmqcluster.base.config import env_file, host_settings, table
+from rmqcluster.base.config.files import read_bytes, read_text
 from rmqcluster.base.config.host_settings import CREDENTIAL
 from rmqcluster.base.process.privileges import BROKER_USER
+from rmqcluster.deploy.hosts.systemd import waiting_for_mount
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.host_service import HIDDEN, UNIT, loaded_service, misread_lines
 
@@ -18,7 +21,7 @@ from rmqcluster.operate.host_service import HIDDEN, UNIT, loaded_service, misrea
 def systemd_unit() -> None:
     """Print the systemd unit of a member. Save it as /etc/systemd/system/rmqcluster.service."""
     python = Path(sys.executable)  # not resolved, because the symbolic link is what selects a virtual environment
-    text = unit_text(python)
+    text = waiting_for_mount(unit_text(python), _data_directory())
     # A refusal would come too late: the shell has already emptied the file that the output goes to.
     if obstacles := _obstacles_to_own_parser():
         text = text.replace(f"LoadCredential={CREDENTIAL}:", "EnvironmentFile=")
@@ -30,6 +33,18 @@ def systemd_unit() -> None:
     click.echo(text, nl=False)
     if problem := out_of_reach(python):
         click.echo(f"warning: {problem}", err=True)
+
+
+def _data_directory() -> str:
+    """Return the data directory that this host's settings name, or "" if they name none or cannot be read."""
+    path = host_settings.HOST_FILE
+    if not os.path.exists(path):  # noqa: PTH110 - Path.exists raises if access is denied
+        return ""
+    try:
+        return env_file.parse(read_bytes(path, env_file.BYTES_MAX), str(path)).values.get(table.MNESIA_BASE.name, "")
+    except ConfigurationError as error:
+        click.echo(f"warning: the unit may not wait for the mount of the data directory: {error}", err=True)
+        return ""
 
 
 def _obstacles_to_own_parser() -> list[str]:

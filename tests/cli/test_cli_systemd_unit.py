@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from rmqcluster.base.config import host_settings
 from rmqcluster.cli.main import run
 from rmqcluster.errors import ExitCode
 
@@ -46,3 +47,12 @@ def test_an_installation_in_a_home_directory_is_pointed_out(monkeypatch, capsys)
 
     assert "ExecStart=/root/.local/pipx/venvs/rmqcluster/bin/python -P -m rmqcluster entrypoint\n" in said.out
     assert "cannot read /root/.local/pipx" in said.err
+
+
+def test_it_waits_for_the_mount_of_the_data_directory(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(host_settings, "HOST_FILE", tmp_path / ".env")
+    assert "\nRequiresMountsFor=/var/lib/rabbitmq\n" in printed(capsys).out
+
+    host_settings.HOST_FILE.write_text("RABBITMQ_MNESIA_BASE='/data/100% rabbit'\n")
+
+    assert '\nRequiresMountsFor="/data/100%% rabbit" /var/lib/rabbitmq\n' in printed(capsys).out
