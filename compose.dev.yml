@@ -63,6 +63,11 @@ services:
     entrypoint: [sh, -ec]
     command:
       - |
+        # Redis would refuse a file with a torn write at every start.
+        manifest=appendonlydir/appendonly.aof.manifest
+        if [ -e $$manifest ] && ! { grep -q '^file ' $$manifest && redis-check-aof $$manifest; }; then
+          rm -rf appendonlydir.damaged; mv appendonlydir appendonlydir.damaged
+        fi
         exec redis-server --appendonly yes --notify-keyspace-events Ex - <<END
         requirepass $$(cat /run/secrets/redis_pass)
         END
