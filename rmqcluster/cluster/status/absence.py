@@ -304,7 +304,12 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
         if picture.majority_lost:
             return Note(reason)
         outlook = f"once started again, {node} rejoins by itself with its disk"
-        return Note(reason, outlook, Advice(f"start {node} when it is needed: ", ServiceCommand("start", node)))
+        # A start leaves no trace in the history if it fails before the supervisor has its settings and Redis.
+        advice = steps(
+            Advice(f"start {node} when it is needed: ", ServiceCommand("start", node)),
+            Advice("if a start has failed, read its log: ", Command(f"logs {node}")),
+        )
+        return Note(reason, outlook, advice)
     peer_views = {other: view for other, view in known_views(picture.sources).items() if other != node}
     blind_count = sum(1 for view in peer_views.values() if node not in view.running)
     lost_seconds = picture.lost_seconds(node)

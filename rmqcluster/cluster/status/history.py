@@ -37,7 +37,7 @@ def read_past(events: Iterable[Event], unix_seconds: float) -> Past:
             stopped_ages[event.actor] = age
         elif event.kind == "stopped":  # This is the only trace of a stop that was requested while the broker was down.
             stopped_ages.setdefault(event.actor, age)
-        elif event.kind in ("start", "boot"):
+        elif event.kind in ("start", "boot", "exit"):  # A start that fails early leaves only its exit.
             stopped_ages.pop(event.actor, None)
             if event.code == Code.RESTORED:
                 restored_ages[event.actor] = age

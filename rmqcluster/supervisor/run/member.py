@@ -147,10 +147,10 @@ def run_entrypoint(environ: Mapping[str, str] | None = None) -> int:
             os.environ.update(host_variables)  # for those that libraries read, such as SSL_CERT_FILE
             journal.actor, journal.style = _log_settings(environment)
             settings = load(environment)
-            step_down(BROKER_USER, [settings.paths.home, settings.paths.mnesia_base])
-            confine()  # No core dumps, which would hold secrets, and no privileges through setuid programs.
-            raise_if_stopped(wakeup, "before anything was started")
             with failure_recorded(settings):
+                step_down(BROKER_USER, [settings.paths.home, settings.paths.mnesia_base])
+                confine()  # No core dumps, which would hold secrets, and no privileges through setuid programs.
+                raise_if_stopped(wakeup, "before anything was started")
                 return _supervise(settings, environment, journal, wakeup, python)
         except RmqclusterError as error:
             for line in str(error).splitlines():

@@ -35,6 +35,16 @@ def test_last_word_on_each_member_counts() -> None:
     assert past.stopped_seconds == {A: 60}
 
 
+def test_a_member_whose_start_has_failed_is_no_longer_stopped_on_request() -> None:
+    events = [
+        event(200, "stop", "stop requested", B),
+        event(190, "exit", "/data/.erlang.cookie cannot be written", B),
+        event(100, "RemoveMember", f"LOST {B}: no heartbeat"),
+    ]
+
+    assert read_past(events[:2], NOW).stopped_seconds == read_past(events, NOW).stopped_seconds == {}
+
+
 def test_last_move_of_the_master() -> None:
     """From whom, to whom, when and in which epoch; a first naming moved nothing."""
     events = [
