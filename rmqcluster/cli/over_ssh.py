@@ -1,6 +1,7 @@
 """Decides what a command does in the directory of hosts that `up` deploys over ssh: run here, run there, or refuse."""
 
 import sys
+from collections.abc import Sequence
 
 import click
 
@@ -47,9 +48,16 @@ def forward(target: SshTarget, endpoint: Endpoint = Endpoint.REDIS) -> int:
     words = forwarding.command_line(click.get_current_context())
     with ended_in_order():
         code = target.run(words, terminal=forwarding.has_terminal() and sys.stderr.isatty())
+    if code and _is_diagnosis(words) and (report := target.failing_services()):
+        say(f"\n{report}")
     if code and (advice := target.how_to_start()):
         say(advice, err=True)
     return code
+
+
+def _is_diagnosis(words: Sequence[object]) -> bool:
+    """Tell whether a person has asked what is wrong. Only then is it worth waiting for every host, even a dead one."""
+    return _verb() in ("status", "doctor") and "--json" not in words and "--watch" not in words
 
 
 def _refusal(advice: str) -> WrongArgument:

@@ -78,6 +78,15 @@ class SshTarget(ClusterTarget):
     def how_to_start(self) -> str:
         return f"no member runs on the hosts that answer. To start them, type:  {UP}" if self._is_stopped else ""
 
+    def failing_services(self) -> str:
+        """Return a report on the services that have failed or keep exiting on any host that answers, or ""."""
+        from rmqcluster.deploy.hosts.exits import exit_lines
+
+        fleet = self._fleet_for_commands
+        tried = {*fleet.failures, *(host.destination for host in fleet.hosts.values())}
+        fleet.contact([destination for destination in self.project.hosts if destination not in tried])
+        return "\n".join(exit_lines(fleet))
+
     def _sent(self, file: "SentFile") -> str:
         """Copy a file to the host, and return the argument that names the copy."""
         name = re.sub(r"[^\w.-]", "_", file.name, flags=re.ASCII)[-100:].strip(".") or "file"
@@ -86,12 +95,16 @@ class SshTarget(ClusterTarget):
         return f"{file.prefix}{directory}/{name}"
 
     @cached_property
+    def _fleet_for_commands(self) -> "HostFleet":
+        return self.fleet()
+
+    @cached_property
     def _host(self) -> "SshHost":
         """The first host whose member runs, or else the first that has the cluster's settings.
 
         The host of Redis comes first: one that was away while Redis moved still asks the old Redis.
         """
-        fleet = self.fleet()
+        fleet = self._fleet_for_commands
         for destination in sorted(self.project.listed_hosts, key=lambda host: host != self.project.redis_on):
             fleet.contact([destination])
             self._destinations = fleet.record.hosts

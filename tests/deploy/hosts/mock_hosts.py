@@ -118,7 +118,7 @@ class MockConnection(SshHost):
     def __init__(self, destination: str, hosts: dict[str, MockHost]) -> None:
         super().__init__(destination, release.running())
         self._host = hosts[host_of(destination)]
-        self._machine = MockMachine(self._resources, host_of(destination), hosts)
+        self._machine = MockMachine(self._resources, self._host.root.name, hosts)
 
     def _exchange(self, request):
         if not self._host.is_reachable:

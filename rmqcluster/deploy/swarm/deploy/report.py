@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from rmqcluster.base.commands import BUILD_UP, UP
 from rmqcluster.broker.conf.plugin_listeners import address_line
 from rmqcluster.deploy.swarm.compose.stack_label import RENDERED_LABEL
+from rmqcluster.deploy.swarm.deploy.exits import exit_lines
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.engine.service_progress import on_ready_hosts
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, PROXY, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
@@ -27,14 +28,17 @@ def services_text(engine: Engine, stack: str) -> str:
     """Return the state of each service, and a line for each host that is not ready. Raises EngineUnavailable.
 
     A service is described by its newest task alone, however many replicas it has. The proxy gets a line for each host.
+    The last lines are about the services that keep exiting.
     """
     nodes = engine.nodes()
     services = engine.services(stack)
     if not services:
         return f"stack {stack} is not deployed. Type:  {UP}"
     lines = []
+    exits = []
     for name, service in sorted(services.items()):
         tasks = engine.tasks(service.id)
+        exits += exit_lines(engine, service, tasks)
         state = task_words(tasks[0], nodes) if tasks else "no task: Swarm has not placed it yet"
         proxy_tasks = on_ready_hosts(tasks, nodes) if service.is_proxy else []
         lines += [f"{name:<10} {task_words(task, nodes)}" for task in proxy_tasks]
@@ -50,7 +54,7 @@ def services_text(engine: Engine, stack: str) -> str:
         for node in nodes
         if node.is_up and not node.takes_tasks
     ]
-    return "\n".join(lines)
+    return "\n".join([*lines, *exits])
 
 
 def schedulers_and_workers(engine: Engine, stack: str) -> list[str]:

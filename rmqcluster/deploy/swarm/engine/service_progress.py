@@ -113,7 +113,7 @@ class _Watch:
         failed = self._new_failures(service.name, tasks)
         if len(failed) >= FAILURES_MAX or service.update == "paused":
             # Search all tasks: the one that paused the update may have failed before the first poll.
-            cause = next((task for task in tasks if _has_ended_unasked(task)), tasks[0] if tasks else None)
+            cause = next((task for task in tasks if has_ended_unasked(task)), tasks[0] if tasks else None)
             raise NotRunning(explain(self._engine, self._stack, service, cause, self._hosts))
         is_outdated = service.update == "updating" or any(
             task.id == self._old_tasks.get(service.name) for task in current
@@ -122,7 +122,7 @@ class _Watch:
 
     def _new_failures(self, name: str, tasks: Sequence[SwarmTask]) -> list[SwarmTask]:
         """Return the tasks that have ended by themselves since the service was first polled."""
-        ended = [task for task in tasks if _has_ended_unasked(task)]
+        ended = [task for task in tasks if has_ended_unasked(task)]
         earlier_ids = self._failed_before.setdefault(name, {task.id for task in ended})
         return [task for task in ended if task.id not in earlier_ids]
 
@@ -131,7 +131,7 @@ class _Watch:
 
         Without a health check, Swarm reports a task as running as soon as its container starts.
         """
-        if _has_health_check(service) and not any(map(_has_ended_unasked, tasks)):
+        if _has_health_check(service) and not any(map(has_ended_unasked, tasks)):
             return True
         for task in running:
             if task.id not in self._running_since:
@@ -153,7 +153,7 @@ def on_ready_hosts(tasks: Sequence[SwarmTask], nodes: Sequence[Node]) -> list[Sw
     return [by_host[node.id] for node in nodes if node.is_ready and node.id in by_host]
 
 
-def _has_ended_unasked(task: SwarmTask) -> bool:
+def has_ended_unasked(task: SwarmTask) -> bool:
     """Tell whether the task ended without Swarm telling it to.
 
     A task that Swarm stops has the state `shutdown`, while one that exits with 0 by itself is `complete`.
