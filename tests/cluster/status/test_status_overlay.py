@@ -38,6 +38,12 @@ def test_the_cure_is_the_only_advice(overlay: Overlay, cure: str, announced: tup
     assert cure in advice
 
 
+def test_applications_are_detached_before_the_stack_is_stopped_for_a_new_mtu() -> None:
+    [advice], _ = status(None, overlay=around_c(FaultKind.LARGE_PACKETS_LOST, (1400, 1370))).to_do
+
+    assert advice.index("detach any application") < advice.index("rmqcluster down") < advice.index("rmqcluster up")
+
+
 @pytest.mark.parametrize("announced", [(A,), (A, B)])
 def test_nobody_is_asked_to_start_what_swarm_runs(announced: tuple[str, ...]) -> None:
     reading = store({node: said(node, view(*announced)) for node in announced})
