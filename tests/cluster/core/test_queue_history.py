@@ -72,6 +72,14 @@ def test_long_names_do_not_cut_off_the_command():
     assert note[:REMARK_LIMIT].endswith(f"and 4 more DO: rule out overload, then restart {C}: rabbitmqctl -n {C} stop")
 
 
+def test_a_stuck_stream_has_causes_that_no_restart_cures():
+    stuck = replace(WELL, kind=QueueKind.STREAM, stuck=frozenset({C}))
+    queues = tuple(replace(stuck, name=str(n) * 85) for n in range(5))
+    [note] = notes_as_sent(QueueReport(queues, ALL, ALL))
+    causes = "blocked ports 6000 to 6500, and an old address in DNS or /etc/hosts"
+    assert note[:REMARK_LIMIT].endswith(f"{causes}, then restart {C}: rabbitmqctl -n {C} stop")
+
+
 def test_the_restart_of_another_member_hides_no_stuck_replica():
     """It does give an election more time."""
     history, queues = QueueHistory(), (behind(C), replace(ELECTING, name="electing"))

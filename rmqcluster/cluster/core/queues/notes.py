@@ -33,7 +33,8 @@ BIGGEST_SHOWN = 2
 ROWS_SHOWN = 3
 # Overload looks the same as a stuck queue, which is also why the lease holder restarts no member by itself.
 UNLESS_SLOW = "rule out overload, then "
-UNLESS_BLOCKED = "rule out overload, and a firewall on the members' ports 6000 to 6500, then "
+# A stream's replica tells its writer the address that its own host's name resolves to. No restart corrects that.
+UNLESS_BLOCKED = "rule out overload, blocked ports 6000 to 6500, and an old address in DNS or /etc/hosts, then "
 PRUNE = Advice("to remove them: ", Command("provision --prune"))
 
 
