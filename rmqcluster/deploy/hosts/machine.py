@@ -9,12 +9,10 @@ import json
 import os
 import pwd
 import shutil
-import socket
 import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -40,6 +38,8 @@ from rmqcluster.deploy.hosts import alias_service, aliases, layout
 from rmqcluster.deploy.hosts.data_move import DataMove
 from rmqcluster.deploy.hosts.facts import FileSet, digest, identity_in
 from rmqcluster.deploy.hosts.layout import ManagedFile
+from rmqcluster.deploy.hosts.network_requests import CONNECT_SECONDS as CONNECT_SECONDS
+from rmqcluster.deploy.hosts.network_requests import NetworkRequests
 from rmqcluster.deploy.hosts.systemd import Systemd
 from rmqcluster.deploy.hosts.transfer_process import TransferProcess
 from rmqcluster.deploy.relocation import handover
@@ -48,14 +48,12 @@ from rmqcluster.deploy.relocation.data_directory import MARK, delete
 from rmqcluster.deploy.relocation.transfer import Progress
 from rmqcluster.errors import ConfigurationError, NotRunning
 
-CONNECT_SECONDS = 3.0
 REDIS_START_SECONDS = 30.0
 POLL_SECONDS = 0.1
 COPY_SECONDS = 10.0  # of one request
-PROBES_AT_ONCE = 64
 
 
-class Machine:
+class Machine(NetworkRequests):
     """The host on which this process runs. `resources` holds its lock and its temporary files."""
 
     def __init__(self, resources: ExitStack, systemd: Systemd, root: Path = Path("/")) -> None:
@@ -156,24 +154,10 @@ class Machine:
             self._transfer.close()
             self._transfer = None
 
-    def addresses_of(self, host: str) -> list[str]:
-        """Return the addresses that a name has here, except those that are valid only on one link."""
-        answers = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-        return sorted({str(answer[4][0]) for answer in answers if not any(answer[4][3:])})
-
-    def own_address(self, peer: str) -> str:
-        """Return the address from which this host reaches another. No packet is sent."""
-        family, _, _, _, address = socket.getaddrinfo(peer, 1, type=socket.SOCK_DGRAM)[0]
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect(address)
-            return str(probe.getsockname()[0])
-
     def takes_aliases(self) -> bool:
         """Tell whether a line in the hosts file can decide what a name means here."""
-        is_preferred = alias_service.prefers_hosts_file(
-            (self._content(layout.NSSWITCH) or b"").decode(errors="replace")
-        )
-        return is_preferred and os.access(self._path(layout.HOSTS_FILE), os.W_OK)
+        nsswitch = (self._content(layout.NSSWITCH) or b"").decode(errors="replace")
+        return alias_service.prefers_hosts_file(nsswitch) and os.access(self._path(layout.HOSTS_FILE), os.W_OK)
 
     def set_aliases(self, addresses: Mapping[str, Sequence[str]]) -> None:
         """Give the names of moved members these addresses, also after a reboot, and drop all other aliases."""
@@ -196,26 +180,6 @@ class Machine:
         for copy in present.copies():
             copy.remove()
         present.unmark()
-
-    def unresolved(self, names: Sequence[str]) -> list[str]:
-        """Return those of these host names that have no address here."""
-        failed = []
-        for name in names:
-            try:
-                socket.getaddrinfo(name, None)
-            except OSError:
-                failed.append(name)
-        return failed
-
-    def reaches(self, host: str, ports: Sequence[int]) -> bool:
-        """Tell whether one of a host's ports accepts a connection from here."""
-        return any(_answer(host, port) == "open" for port in ports)
-
-    def probe(self, ports: Mapping[str, Sequence[int]]) -> dict[str, list[str]]:
-        """Connect to these ports of each host, and return "open", "refused" or "silent" for each."""
-        with ThreadPoolExecutor(PROBES_AT_ONCE) as pool:
-            answers = {host: [pool.submit(_answer, host, port) for port in ports[host]] for host in ports}
-        return {host: [answer.result() for answer in answers[host]] for host in ports}
 
     def journal(self, unit: str, count: int | None, since: int = 0, cursor: str = "") -> list[dict[str, Any]]:
         return self._systemd.journal(unit, count, since, cursor)
@@ -439,13 +403,3 @@ def _account(user: str) -> pwd.struct_passwd:
         return pwd.getpwnam(user)
     except KeyError:
         raise ConfigurationError(f"there is no user {user}. Install the package that creates it") from None
-
-
-def _answer(host: str, port: int) -> str:
-    try:
-        socket.create_connection((host, port), CONNECT_SECONDS).close()
-    except ConnectionRefusedError:
-        return "refused"
-    except OSError:
-        return "silent"
-    return "open"
