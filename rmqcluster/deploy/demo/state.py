@@ -10,6 +10,7 @@ copies of them, which belong to its `Setup`.
 import json
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -296,9 +297,19 @@ def client_environment(directory: Path) -> dict[str, str]:
     variables |= {"ERL_EPMD_PORT": str(state.epmd.port), "RABBITMQ_CTL_ERL_ARGS": LOOPBACK_ONLY}
     if directory_of_scripts := (member.setup or state).rabbitmq_directory:
         variables["RMQCLUSTER_RABBITMQ_DIR"] = directory_of_scripts
-    if os.access(state.next_secret_file("cookie"), os.F_OK):
-        variables[OTHER_COOKIES_VARIABLE] = str(state.next_secret_file("cookie"))
-    return common_environment(state) | variables | tls_environment(state, member, state.tls_in_use)
+    return common_environment(state) | variables | _cookies(state) | tls_environment(state, member, state.tls_in_use)
+
+
+def _cookies(state: DemoState) -> dict[str, str]:
+    """Return a command's variables for the cookies of a rotation. The new one leads once every member has it."""
+    old = state.secret_file("cookie")
+    new = state.next_secret_file("cookie")
+    if not os.access(new, os.F_OK):
+        return {}
+    with suppress(OSError):  # the rotation may just have ended
+        if {state.secret_file("cookie", node).read_bytes() for node in state.nodes} == {new.read_bytes()}:
+            return {"RABBITMQ_ERLANG_COOKIE_FILE": str(new), OTHER_COOKIES_VARIABLE: str(old)}
+    return {OTHER_COOKIES_VARIABLE: str(new)}
 
 
 def tls_environment(state: DemoState, node: NodeState, mode: TlsMode) -> dict[str, str]:

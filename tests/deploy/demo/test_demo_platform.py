@@ -293,3 +293,15 @@ def test_a_test_notification_leads_to_the_demo(rig):
         passed_on.write(demo.settings_directory(demo.node(1)), {"RMQCLUSTER_NOTIFY_URL": hook.url}, rig.owner)
         assert run(["--demo", "notify", "--test"]) == 0
     assert f"DEMO_DIR={rig.directory} rmqcluster --demo status" in hook.posts[0]["text"]
+
+
+def test_commands_use_a_rotations_new_cookie_once_every_member_has_it(rig):
+    wanted = replace(rig.wanted(), secrets={"cookie": b"the-new-cookie-of-this-rotation\n"})
+    platform = DemoPlatform(rig.demo, wanted, rig.owner, print)
+    platform.commit()
+    uses_new = []
+    for member in rig.demo.nodes:
+        platform.deploy([f"rmq{member.number}"])
+        file = state.client_environment(rig.directory)["RABBITMQ_ERLANG_COOKIE_FILE"]
+        uses_new.append(file == str(rig.demo.next_secret_file("cookie")))
+    assert uses_new == [False, False, True]
