@@ -34,6 +34,7 @@ LATER_FIELDS = (
     "crash_loop",
     "accepted_damage",
     "renews_operations",
+    "applications",
     "pending_version",
     "progress",
     *("cannot_boot", "damage", "only_copies", "stuck_queues"),
