@@ -14,7 +14,7 @@ from rmqcluster.base.config import env_file, table
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.demo.passed_on import OF_NEW_DEMO
 from rmqcluster.deploy.hosts import layout
-from rmqcluster.deploy.hosts.project import CLUSTER_ID, REDIS_ON, TLS, HostsProject, destinations, host_of
+from rmqcluster.deploy.hosts.project import CLUSTER_ID, REDIS_ON, TLS, HostsProject, host_of, members
 from rmqcluster.deploy.rollout.model import COOKIE, SIZES
 from rmqcluster.deploy.swarm.project import environment, gitignore
 from rmqcluster.errors import OperationRefused, WrongArgument
@@ -50,7 +50,7 @@ def write_files(place: Path, typed_hosts: str, *, overwrite: bool, settings: Map
     `settings` are what the other options of `init` stand for. Those that turn off parts of a stack are not needed here.
     """
     try:
-        hosts = destinations(typed_hosts)
+        hosts = members(typed_hosts)
     except ValueError as allowed:
         raise WrongArgument(f"--hosts is not valid; give {allowed}. Nothing was done") from None
     if len(hosts) not in SIZES:
@@ -58,7 +58,7 @@ def write_files(place: Path, typed_hosts: str, *, overwrite: bool, settings: Map
     if observe(place, {}).is_of_stack:
         raise OperationRefused(f"{place} is the directory of a stack. Nothing was done. Give another one")
     dotenv = place / layout.ENV
-    choices = {HOSTS_VARIABLE: ",".join(hosts)}
+    choices = {HOSTS_VARIABLE: ",".join(f"{name}={host}" if name else host for host, name in hosts.items())}
     choices |= {name: settings[name] for name in (TLS, table.QUORUM_VHOSTS.name) if name in settings}
     try:
         is_new = not dotenv.exists()
@@ -72,7 +72,7 @@ def write_files(place: Path, typed_hosts: str, *, overwrite: bool, settings: Map
         if is_new:
             values = {name: secrets.token_urlsafe(environment.SECRET_BYTES) for name in (CLUSTER_ID, *_SECRETS)}
             values |= {name: value.lower() for name, value in OF_NEW_DEMO.items()}
-            values |= {REDIS_ON: host_of(hosts[0]), **choices}
+            values |= {REDIS_ON: host_of(next(iter(hosts))), **choices}
             write_file(dotenv, env_file.with_values(_TEMPLATE.encode(), layout.ENV, values))
     except OSError as error:
         raise OperationRefused(f"the files cannot be written: {error}") from error

@@ -17,8 +17,9 @@ DISABLED = "#rmqcluster# "
 def with_aliases(text: str, aliases: Mapping[str, Sequence[str]]) -> str:
     """Return a hosts file in which these names have only these addresses. Without any, our changes are undone."""
     names = {name.lower() for name in aliases}
+    present = text.removesuffix("\n").split("\n") if text else []
     lines = []
-    for line in (line.removeprefix(DISABLED) for line in text.splitlines() if not line.endswith(ADDED)):
+    for line in (line.removeprefix(DISABLED) for line in present if not line.rstrip().endswith(ADDED)):
         address, *hosts = line.partition("#")[0].split() or [""]
         others = [host for host in hosts if host.lower() not in names]
         if others == hosts:
@@ -27,7 +28,7 @@ def with_aliases(text: str, aliases: Mapping[str, Sequence[str]]) -> str:
             lines.append(DISABLED + line)
             lines += [f"{address} {' '.join(others)}{ADDED}"] if others else []
     lines += [f"{address} {name}{ADDED}" for name in sorted(aliases) for address in aliases[name]]
-    return text if lines == text.splitlines() else "".join(f"{line}\n" for line in lines)
+    return text if lines == present else "".join(f"{line}\n" for line in lines)
 
 
 def read(file: Path) -> dict[str, list[str]]:

@@ -184,7 +184,7 @@ class HostsProject:
 
     def _host_problems(self) -> Iterator[str]:
         if not self.cluster_id:
-            init = Command.naming("init", hosts=",".join(self.listed_hosts))
+            init = Command.naming("init", hosts=",".join(self.variables[HOSTS_VARIABLE].replace(",", " ").split()))
             yield f"{CLUSTER_ID} is missing. Put it back or, for a new cluster, type:  {init}"
         if self.size not in SIZES:
             yield f"a cluster has 1, 3, 5 or 7 members, not {self.size}. Correct {HOSTS_VARIABLE} or {table.SIZE.name}"

@@ -167,8 +167,11 @@ class MemberMoves:
         if self._has_external_volume(name) and state not in (0, host_job.NO_VOLUME):
             # Mounting it there could take it away from the running member.
             return _warned(name, f"its external volume may be shared, so it is not copied to {target.name}")
-        ends = [replace(self._end(name, target), is_mounted=state != host_job.NO_VOLUME)]
+        is_mounted = state != host_job.NO_VOLUME or MemberData(service).has_volume_options
+        ends = [replace(self._end(name, target), is_mounted=is_mounted)]
         ends += [self._end(name, node) for node in others if node.is_ready]
+        if len({end.name for end in ends}) < len(ends):
+            return _refused(name, ["its old and its new host have the same name. Give each host a name of its own"])
         inspected = {end.name: transfer.inspect(end) for end in ends}
         holder_name = copies.holder(inspected, target.name)
         absent = [node for node in others if not node.is_ready]

@@ -54,8 +54,16 @@ class MemberData:
 
     @property
     def has_plugin_volume(self) -> bool:
-        drivers = ((mount.get("VolumeOptions") or {}).get("DriverConfig") or {} for mount in self.mounts)
-        return any(driver.get("Name") not in (None, "", "local") for driver in drivers)
+        return any(driver.get("Name") not in (None, "", "local") for driver in self._drivers)
+
+    @property
+    def has_volume_options(self) -> bool:
+        """Whether a new volume may lie elsewhere than in the engine's directory, as on NFS."""
+        return any(driver.get("Options") for driver in self._drivers)
+
+    @property
+    def _drivers(self) -> list[Mapping[str, Any]]:
+        return [(mount.get("VolumeOptions") or {}).get("DriverConfig") or {} for mount in self.mounts]
 
     @property
     def _writable_mounts(self) -> list[Mapping[str, Any]]:

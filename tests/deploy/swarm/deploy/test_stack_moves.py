@@ -129,6 +129,13 @@ def test_a_placement_with_several_other_hosts_is_refused(operator, volumes):
         operator.up(RABBITMQ2_PLACEMENT="node.hostname != manager2")
 
 
+def test_two_hosts_of_one_name_are_not_taken_for_one(operator, volumes):
+    operator.swarm.hosts += (node("manager2", id="id-namesake"),)
+
+    with pytest.raises(OperationRefused, match="have the same name"):
+        operator.up(RABBITMQ2_PLACEMENT="node.id == id-namesake")
+
+
 def test_an_old_host_that_takes_no_tasks_is_refused(operator, volumes):
     set_host(operator.swarm, "manager2", takes_tasks=False)
 
