@@ -1,7 +1,7 @@
 """Points the name of a member that has moved to its present host, with lines in `/etc/hosts`.
 
 A RabbitMQ node cannot be renamed, so `rabbit@mq1` keeps that name on any host. A copy of this file runs at boot and
-after each change of `/etc/hosts`, which other programs may write anew. So it imports nothing of rmqcluster.
+after each change of `/etc/hosts`, which other programs may replace. So it imports nothing of rmqcluster.
 """
 
 import fcntl

@@ -102,7 +102,7 @@ def connected(host: str, port: int, key_file: str) -> Iterator[Channel]:
 
 @contextmanager
 def accepted(host: str, port: int, key_file: str) -> Iterator[Channel]:
-    """Wait for the sender, and turn away whoever else connects. An empty `host` listens on all addresses."""
+    """Wait for the sender, and turn away any other client. An empty `host` listens on all addresses."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, key_file)
     is_dual = not host and socket.has_dualstack_ipv6()
     family = socket.AF_INET6 if is_dual else socket.AF_INET

@@ -110,7 +110,7 @@ def update(source: DataDirectory, mirror: Mirror, *, is_stopped: bool) -> Iterat
 
 
 def _copy_blocks(file: IO[bytes], name: str, mirror: Mirror, digests: Sequence[str]) -> Iterator[int]:
-    """Write the blocks that the mirror lacks, and yield the position after each."""
+    """Write the blocks that differ in the mirror, and yield the position after each."""
     for index, block in enumerate(_blocks(file)):
         if index >= len(digests) or digests[index] != _digest(block):
             mirror.write(name, index * BLOCK_BYTES, block)
