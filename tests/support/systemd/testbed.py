@@ -38,6 +38,16 @@ class SystemdTestbed:
         """Variables under which `ssh` reads the testbed's configuration, and reaches only its hosts."""
         return {"PATH": f"{self.ssh_directory / 'bin'}:{os.environ['PATH']}"}
 
+    def reinstall(self, name: str) -> None:
+        """Cut a host's power, and boot it with a fresh system. It keeps its name and address, but not its host key."""
+        host = self.hosts[name]
+        host.power_off()
+        shutil.rmtree(host.disk)
+        succeed("ssh-keygen", "-R", host.address, "-f", self.ssh_directory / "known_hosts")
+        _configure_host(host, self)
+        host.power_on()
+        _add_user(host)
+
 
 @contextmanager
 def systemd_hosts(names: Sequence[str]) -> Iterator[SystemdTestbed]:
@@ -57,8 +67,12 @@ def systemd_hosts(names: Sequence[str]) -> Iterator[SystemdTestbed]:
             host.power_on(wait=False)
         for host in testbed.hosts.values():
             host.await_boot()
-            host.type(f"useradd --create-home --shell /bin/bash {SUDO_USER}")
+            _add_user(host)
         yield testbed
+
+
+def _add_user(host: SystemdHost) -> None:
+    host.type(f"useradd --create-home --shell /bin/bash {SUDO_USER}")
 
 
 def _configure_client(testbed: SystemdTestbed) -> None:
