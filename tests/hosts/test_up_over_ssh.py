@@ -193,7 +193,7 @@ def test_the_dead_host_of_redis_is_replaced_without_restarting_the_others(shop):
 
     with shop.counted_traffic():
         shop.hosts["mq1"].power_on()
-        await_log(shop.hosts["mq1"], "inconsistent_cluster")
+        await_log(shop.hosts["mq1"], "BOOT FAILED")  # at once with Mnesia, and after five minutes with Khepri
         assert shop.hosts["mq1"].type("ss -Hltn 'sport = 5672'") == ""
         assert_has_no_lease(shop.hosts["mq1"])
         assert set(shop.versions()) == {"mq2", "mq3", "mq4"}
