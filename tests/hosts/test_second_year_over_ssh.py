@@ -94,6 +94,11 @@ def test_a_member_moves_to_a_fourth_host_although_up_is_killed(shop):
         shop.set(MEMBER_HOSTS=f"mq1=mq4,{SUDO_USER}@mq2,mq3")
         kill_up_when(shop, new.path(MARK).exists, "the copy begins")
         assert "moves from mq1 to mq4" in shop.type("up", "--plan")
+        with shop.start("up", "--yes") as interrupted:
+            assert any("is stopped for the rest" in line for line in interrupted.stdout)
+            os.killpg(interrupted.pid, signal.SIGINT)
+            assert "mq1 is started again on mq1" in interrupted.stdout.read()
+        assert len(shop.versions()) == 3
         kill_up_when(shop, lambda: not old.path("/run/rmqcluster").exists(), "the member stops")
         shop.type("up", "--yes")
 

@@ -93,7 +93,10 @@ class HostsChange:
             return replace(checks, refusals=tuple(dict.fromkeys(refusals)))
         plan = observer.plan()
         afterwards = (*plan.afterwards, *self.platform.moves.consequences(), *self._remaining_tls())
-        return replace(plan, warnings=(*checks.warnings, *plan.warnings), afterwards=afterwards)
+        differences = tuple(dict.fromkeys([*plan.differences, *self.platform.moves.all_differences()]))
+        return replace(
+            plan, differences=differences, warnings=(*checks.warnings, *plan.warnings), afterwards=afterwards
+        )
 
     def await_health(self, say: Say) -> None:
         """Give a cluster that needs no change a short time to become healthy, and more while a copy or boot advances.

@@ -7,11 +7,11 @@ data, and its *holder* is the one with the valid copy.
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 
 from rmqcluster.base.commands import UP, Command
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.text import Say
-from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.hosts import firewall, layout, redis_service
 from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel
 from rmqcluster.deploy.hosts.project import REDIS_ON
@@ -68,6 +68,15 @@ class MemberMoves:
                 f"clients' server lists, and in any proxy:  {Command('haproxy')}"
             )
 
+    def all_differences(self) -> Iterator[str]:
+        """Yield the plan's lines for all moves, also those of stopped members and those that were given up."""
+        fleet = self._fleet
+        for member in fleet.wanted:
+            yield from (f"{member}: {line}" for line in self.differences(member))
+            for origin in fleet.origins(member):
+                if origin != fleet.holder(member):
+                    yield f"{member}: a copy of its data is removed from the host {fleet.facts[origin].host_name}"
+
     def warnings(self) -> Iterator[str]:
         fleet = self._fleet
         for destination, member in fleet.former_members.items():
@@ -106,10 +115,7 @@ class MemberMoves:
 
     def copy_ahead(self, member: str, say: Say) -> None:
         """Copy the data of a member that serves. Raises CommandFailed."""
-        try:
-            transfer.send_ahead(self._route(member), say)
-        except CommandFailed as error:
-            raise _failure(member, error, "It was not stopped") from error
+        transfer.send_ahead(self._route(member), member, say)
 
     def complete(self, members: Sequence[str], new_revision: Callable[[], str]) -> None:
         """Stop those of these members that move, bring the rest of their data over, and point their names there.
@@ -123,7 +129,9 @@ class MemberMoves:
             if facts.data.role is Role.ARRIVING and facts.data.token:
                 transfer.run(self._end(holder), Action.RELEASE, facts.data.token)
             if holder != member:
-                self._hand_over(member, holder, new_revision)
+                stop = partial(fleet.hosts[holder].call, "stop", layout.UNIT)
+                start = partial(fleet.hosts[holder].call, "restart", new_revision())
+                transfer.hand_over(self._route(member), member, stop, start, self._say)
             fleet.call(fleet.origins(member), "stop", layout.UNIT)
             fleet.refresh()
             self.update_aliases()
@@ -178,18 +186,6 @@ class MemberMoves:
         if blocked := [str(port) for port, answer in zip(ports, answers, strict=True) if answer == "silent"]:
             yield f"{route.source.name} cannot reach TCP ports {', '.join(blocked)} of {target}. Open them there"
 
-    def _hand_over(self, member: str, holder: str, new_revision: Callable[[], str]) -> None:
-        origin = self._fleet.hosts[holder]
-        route = self._route(member)
-        origin.call("stop", layout.UNIT)
-        try:
-            transfer.hand_over(route, member, self._say)
-        except (CommandFailed, PlatformUnavailable) as error:
-            if not self._fleet.facts[holder].is_installed:
-                raise _failure(member, error, "It is stopped") from error
-            origin.call("restart", new_revision())  # its supervisor refuses if the other copy is valid by now
-            raise _failure(member, error, f"It is started again on {route.source.name}") from error
-
     def _route(self, member: str) -> Route:
         """Return the way from the holder. It uses the broker's port, which the firewall has open and is free there."""
         fleet = self._fleet
@@ -206,9 +202,3 @@ class MemberMoves:
     def _end(self, name: str) -> _SshEnd:
         fleet = self._fleet
         return _SshEnd(fleet.facts[name].host_name, fleet.hosts[name], fleet.identity(name))
-
-
-def _failure(member: str, error: Exception, outcome: str) -> CommandFailed:
-    return CommandFailed(
-        f"{member} has not moved: {error}\n{outcome}. Fix that, or undo the edit of {HOSTS_VARIABLE}. Then type:  {UP}"
-    )

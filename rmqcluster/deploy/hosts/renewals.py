@@ -1,4 +1,4 @@
-"""Finds the certificates that a running member can take without a restart: same names, and the same trusted CAs."""
+"""Finds the certificates that a running member can take without a restart: no new name, and the same trusted CAs."""
 
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
@@ -10,10 +10,12 @@ def renewed_files(host: HostFacts, wanted: FileSet) -> dict[str, bytes]:
         return {}
     names = {layout.CERTIFICATE, layout.PUBLIC_CERTIFICATE} & host.files.keys() & wanted.keys()
     changed = sorted(name for name in names - {*host.edited_files} if host.files[name] != wanted[name])
-    return {name: wanted[name] for name in changed if _has_same_names(host.files[name], wanted[name])}
+    return {name: wanted[name] for name in changed if _is_renewal(name, host.files[name], wanted[name])}
 
 
-def _has_same_names(before: bytes, after: bytes) -> bool:
+def _is_renewal(file: str, before: bytes, after: bytes) -> bool:
     from rmqcluster.deploy.pki.contents import alternative_names  # the hosts have no `cryptography`
 
-    return alternative_names(before) == alternative_names(after)
+    if file == layout.PUBLIC_CERTIFICATE:  # its names are in the broker's configuration
+        return alternative_names(before) == alternative_names(after)
+    return alternative_names(before) >= alternative_names(after)  # it may still name a host that its member has left

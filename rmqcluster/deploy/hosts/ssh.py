@@ -6,13 +6,14 @@ connection. No option here concerns host keys.
 
 import inspect
 import os
+import signal
 import socket
 import subprocess
 import tempfile
 import threading
 import uuid
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from typing import IO, Any
 
 from rmqcluster.base.retry import Retry
@@ -166,7 +167,7 @@ class SshHost:
         argv = self._ssh(["-T", "-oControlMaster=yes"], agent)
         ours, theirs = socket.socketpair()
         keep(ours)
-        with theirs:
+        with theirs, _without_sigint():
             self._process = subprocess.Popen(argv, stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=self._errors)
         self._resources.callback(_end, self._process)
         return ours
@@ -186,6 +187,16 @@ class SshHost:
             return f"{self.destination} has to run python3 as root or with `sudo -n`, but: {reason}"
         advice = f"This has to work without a question:  ssh {self.destination} true"
         return f"{self.destination} is unreachable: {reason}. {advice}"
+
+
+@contextmanager
+def _without_sigint() -> Iterator[None]:
+    """Keep Ctrl-C from a program that is started in the block. A command needs its connections to clean up then."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def _line(replies: IO[bytes]) -> bytes:

@@ -2,16 +2,17 @@
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import dataclass
 from enum import StrEnum, auto
 from typing import Protocol
 
+from rmqcluster.base.commands import UP
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
 from rmqcluster.deploy.relocation.copies import DataCopy
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import CommandFailed, PlatformUnavailable, RmqclusterError
 
 MODULE = "rmqcluster.deploy.relocation"
 DONE = "done"  # the last line of an action that has no result
@@ -82,16 +83,44 @@ def inspect(end: End) -> DataCopy:
         raise CommandFailed(f"{end.name}: its report did not arrive. Try again") from None
 
 
-def send_ahead(route: Route, say: Say) -> None:
+def send_ahead(route: Route, member: str, say: Say) -> None:
     """Copy the data of a member that serves, and pass the progress to `say`. Raises CommandFailed."""
-    say(f"copying its data to {route.target.name}, while it serves")
-    _send(route, Action.SEND_AHEAD, say)
+    say(f"copying its data to the host {route.target.name}, while it serves")
+    try:
+        _send(route, Action.SEND_AHEAD, say)
+    except CommandFailed as error:
+        raise _failure(member, error, "It was not stopped") from error
 
 
-def hand_over(route: Route, member: str, say: Say) -> None:
-    """Wait for a member to stop, copy the rest of its data, and make that the valid copy. Raises CommandFailed."""
-    say(f"  {member} is stopped for the rest of the copy")
-    _send(route, Action.HAND_OVER, lambda progress: say(f"  {member}: {progress}"))
+def hand_over(route: Route, member: str, stop: Callable[[], object], start: Callable[[], object], say: Say) -> None:
+    """Stop a member, copy the rest of its data, and make that the valid copy. Raises CommandFailed.
+
+    If that fails or is interrupted, it calls `start` to start the member where it was. That is always safe, because
+    its supervisor refuses a copy that is no longer the valid one.
+    """
+
+    def go_back() -> str:
+        try:
+            start()
+        except RmqclusterError as error:
+            return f"{member} stays stopped: {error}"
+        return f"{member} is started again on {route.source.name}, unless its data has left that host already"
+
+    try:
+        stop()
+        say(f"  {member} is stopped for the rest of the copy")
+        _send(route, Action.HAND_OVER, lambda progress: say(f"  {member}: {progress}"))
+    except (CommandFailed, PlatformUnavailable) as error:
+        raise _failure(member, error, go_back()) from error
+    except (KeyboardInterrupt, SystemExit):
+        outcome = go_back()
+        with suppress(OSError):  # the terminal may be gone
+            say(outcome)
+        raise
+
+
+def _failure(member: str, error: Exception, outcome: str) -> CommandFailed:
+    return CommandFailed(f"{member} has not moved: {error}\n{outcome}. Fix that, or undo the edit. Then type:  {UP}")
 
 
 def _send(route: Route, action: Action, say: Say) -> None:

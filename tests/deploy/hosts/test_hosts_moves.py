@@ -141,7 +141,9 @@ def test_a_list_of_members():
     assert members("mq1=deploy@mq4, mq2") == {"deploy@mq4": "mq1", "mq2": ""}
 
 
-@pytest.mark.parametrize("text", [HOSTS, HOSTS.replace("\n", "\r\n"), "", "# mq1\n\n10.0.0.1\tMQ1 # the first\n::1 mq1 mq10\n"])
+@pytest.mark.parametrize(
+    "text", [HOSTS, HOSTS.replace("\n", "\r\n"), "", "# mq1\n\n10.0.0.1\tMQ1 # the first\n::1 mq1 mq10\n"]
+)
 def test_an_alias_is_the_only_line_with_its_name_and_can_be_undone(text):
     changed = aliases.with_aliases(text, {"mq1": ["10.0.0.4"]})
 

@@ -2,6 +2,8 @@
 
 import json
 import os
+import shutil
+import signal
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -44,6 +46,20 @@ def program(tmp_path, monkeypatch):
 def host(packed, program):
     with closing(SshHost("mq1", packed)) as host:
         yield host
+
+
+def test_ctrl_c_leaves_the_connection_open(host, program):
+    # In Python, because a shell would unblock the signal.
+    program("ssh", "")
+    script = Path(shutil.which("ssh"))
+    script.write_text(f"#!{sys.executable}\nimport subprocess, sys\nsubprocess.run(sys.argv[-1], shell=True)\n")
+    host.call("ping")
+    ssh = host._process
+
+    ssh.send_signal(signal.SIGINT)
+
+    assert host.call("unresolved", []) == []
+    assert f"ShdPnd:\t{1 << (signal.SIGINT - 1):016x}" in Path(f"/proc/{ssh.pid}/status").read_text()
 
 
 def test_a_transfer_that_breaks_off_leaves_nothing_and_the_next_request_connects_again(host, packed, program):

@@ -7,8 +7,9 @@ valid copy is read from their volumes.
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
-from rmqcluster.base.commands import BUILD_UP, UP, shell_word
+from rmqcluster.base.commands import BUILD_UP, shell_word
 from rmqcluster.base.text import Say
 from rmqcluster.deploy.relocation import copies, transfer
 from rmqcluster.deploy.relocation.copies import DataCopy
@@ -70,10 +71,7 @@ class MemberMoves:
 
     def copy_ahead(self, name: str, say: Say) -> None:
         """Copy the data of a member that serves. Raises CommandFailed."""
-        try:
-            transfer.send_ahead(self._begin(name), say)
-        except CommandFailed as error:
-            raise _failure(name, error, "It was not stopped") from error
+        transfer.send_ahead(self._begin(name), name, say)
 
     def complete(self, name: str, say: Say) -> bool:
         """Stop this service if it is a member that moves, and bring the rest of its data over. Tell whether it was.
@@ -86,14 +84,8 @@ class MemberMoves:
         if move.holder and move.token:
             transfer.run(self._end(name, move.holder), Action.RELEASE, move.token)
         if move.is_due:
-            route = self._begin(name)
-            service = self._service(name)
-            specs.scale(self._engine, service.id, 0)
-            try:
-                transfer.hand_over(route, name, say)
-            except (CommandFailed, PlatformUnavailable) as error:
-                specs.scale(self._engine, service.id, 1)  # its supervisor refuses if the other copy is valid by now
-                raise _failure(name, error, f"It is started again on {route.source.name}") from error
+            scale = partial(specs.scale, self._engine, self._service(name).id)
+            transfer.hand_over(self._begin(name), name, partial(scale, 0), partial(scale, 1), say)
         self._moves[name] = _Move()
         return move.is_due
 
@@ -243,7 +235,3 @@ def _refused(name: str, reasons: Sequence[str]) -> _Move:
 
 def _warned(name: str, reason: str) -> _Move:
     return _Move(findings=RolloutPlan(warnings=(f"{name}: {reason}",)))
-
-
-def _failure(name: str, error: Exception, outcome: str) -> CommandFailed:
-    return CommandFailed(f"{name} has not moved: {error}\n{outcome}. Fix that, or undo its placement. Then type:  {UP}")

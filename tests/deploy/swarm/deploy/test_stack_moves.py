@@ -24,6 +24,10 @@ VOLUME = {"Type": "volume", "Source": "fog_rabbitmq2_data", "Target": "/var/lib/
 MOVED = ["copy manager2 -> manager4", "drain rabbit@rabbitmq2", "scale 0", "hand over", "deploy rabbitmq2"]
 
 
+class Killed(BaseException):
+    """Stands for SIGKILL: nothing handles it."""
+
+
 class Volumes:
     """The member's volume on each host, with the jobs that act on it. `at_handover` may raise."""
 
@@ -54,11 +58,11 @@ class Volumes:
     def inspect(self, end):
         return DataCopy(self.roles.get(end.name, Role.NOTHING), free_bytes=2**30)
 
-    def send_ahead(self, route, _say):
-        self.swarm.changes.append(f"copy {route.source.name} -> {route.target.name}")
-        self.roles[route.target.name] = Role.ARRIVING
-
-    def hand_over(self, route, _member, _say):
+    def _send(self, route, action, _say):
+        if action is Action.SEND_AHEAD:
+            self.swarm.changes.append(f"copy {route.source.name} -> {route.target.name}")
+            self.roles[route.target.name] = Role.ARRIVING
+            return
         self.at_handover()
         self.swarm.changes.append("hand over")
         self.roles |= {route.source.name: Role.LEFT, route.target.name: Role.UNMARKED}
@@ -78,7 +82,7 @@ def volumes(operator, swarm, monkeypatch):
     monkeypatch.setattr(by_hand, "changes", lambda _: [])  # the specifications have only their mounts
     monkeypatch.setattr(specs, "scale", volumes.scale)
     monkeypatch.setattr(containers, "on_hosts", lambda *arguments: dict.fromkeys(arguments[-1], Completed(0)))
-    for name in ("inspect", "send_ahead", "hand_over", "run"):
+    for name in ("inspect", "_send", "run"):
         monkeypatch.setattr(transfer, name, getattr(volumes, name))
     operator.up(**OLD)
     return volumes
@@ -104,8 +108,8 @@ def test_the_data_is_copied_before_the_drain_and_removed_at_the_end(operator, vo
 
 @pytest.mark.parametrize(("placement", "host"), [(NEW, "manager4"), (OLD, "manager2")])
 def test_a_move_that_was_killed_continues_or_goes_back(operator, volumes, placement, host):
-    volumes.at_handover = raising(KeyboardInterrupt())
-    with pytest.raises(KeyboardInterrupt):
+    volumes.at_handover = raising(Killed())
+    with pytest.raises(Killed):
         operator.up(**NEW)
     volumes.at_handover = lambda: None
 
@@ -122,6 +126,16 @@ def test_a_failed_handover_starts_the_member_again_where_it_was(operator, volume
         operator.up(**NEW)
 
     assert operator.swarm.changes[-2:] == ["scale 0", "scale 1"]
+
+
+def test_ctrl_c_during_the_handover_starts_the_member_again(operator, volumes):
+    volumes.at_handover = raising(KeyboardInterrupt())
+
+    with pytest.raises(KeyboardInterrupt):
+        operator.up(**NEW)
+
+    assert operator.swarm.changes[-2:] == ["scale 0", "scale 1"]
+    assert "rabbitmq2 is started again on manager2" in "\n".join(operator.said)
 
 
 def test_a_placement_with_several_other_hosts_is_refused(operator, volumes):
