@@ -48,20 +48,6 @@ def host(packed, program):
         yield host
 
 
-def test_ctrl_c_leaves_the_connection_open(host, program):
-    # In Python, because a shell would unblock the signal.
-    program("ssh", "")
-    script = Path(shutil.which("ssh"))
-    script.write_text(f"#!{sys.executable}\nimport subprocess, sys\nsubprocess.run(sys.argv[-1], shell=True)\n")
-    host.call("ping")
-    ssh = host._process
-
-    ssh.send_signal(signal.SIGINT)
-
-    assert host.call("unresolved", []) == []
-    assert f"ShdPnd:\t{1 << (signal.SIGINT - 1):016x}" in Path(f"/proc/{ssh.pid}/status").read_text()
-
-
 def test_a_transfer_that_breaks_off_leaves_nothing_and_the_next_request_connects_again(host, packed, program):
     program("ssh", 'for command; do :; done; head -c 100000 | sh -c "$command"; exit 255')
     with pytest.raises(PlatformUnavailable, match="mq1 is unreachable"):
@@ -140,3 +126,17 @@ def test_a_release_that_cannot_be_stored_is_not_blamed_on_sudo(packed, tmp_path)
         host.call("ping")
 
     assert str(refusal.value).startswith(f"mq1: rmqcluster cannot be copied to {tmp_path}/opt/releases: Not a dir")
+
+
+def test_ctrl_c_leaves_the_connection_open(host, program):
+    # In Python, because a shell would unblock the signal.
+    program("ssh", "")
+    script = Path(shutil.which("ssh"))
+    script.write_text(f"#!{sys.executable}\nimport subprocess, sys\nsubprocess.run(sys.argv[-1], shell=True)\n")
+    host.call("ping")
+    ssh = host._process
+
+    ssh.send_signal(signal.SIGINT)
+
+    assert host.call("unresolved", []) == []
+    assert f"ShdPnd:\t{1 << (signal.SIGINT - 1):016x}" in Path(f"/proc/{ssh.pid}/status").read_text()
