@@ -1,4 +1,4 @@
-"""One stack moves a member to a fourth host, and then gets a new application."""
+"""One stack moves a member to a fourth host, gets a new application, and moves the member back."""
 
 import sys
 
@@ -8,6 +8,7 @@ from rmqcluster.client import Server, Servers
 from rmqcluster.deploy.swarm.project import environment
 from tests.support import second_year
 from tests.support.drivers.traffic import SPARSE_SECONDS, Traffic, goes_on
+from tests.support.redeclared import NEW, assert_holds, declare, fill
 from tests.support.swarm.images import PROJECT
 from tests.support.swarm.stack import MAKE_SECONDS
 from tests.support.swarm.swarms import Swarm
@@ -59,3 +60,15 @@ def test_a_member_moves_although_up_is_killed_and_an_application_arrives(images,
         volume = old.docker("volume", "inspect", "--format", "{{.Mountpoint}}", "fog_rabbitmq2_data")
         assert old.run("find", volume, "-type", "f").stdout == ""
         assert "up to date" in terminal.type("rmqcluster up --plan")
+
+        with second_year.channel(addresses[1], password) as on:
+            fill(on, "since", NEW, "classic")
+            declare(on, "cache", "classic")
+            on.basic_publish("", "cache", b"transient")
+        environment.set_values(dotenv, {"RABBITMQ2_PLACEMENT": f"node.hostname == {old.name}"})
+        assert "/fog cache loses its transient messages" in terminal.type("rmqcluster up", code=1)
+        assert swarm.host_of("fog_rabbitmq2") is new
+        terminal.type("rmqcluster up --yes")
+        second_year.assert_belongings([(old.address, 5673)], (old.address, 1884), password)
+        with second_year.channel((old.address, 5673), password) as on:
+            assert_holds(on, "since", NEW, "classic")

@@ -5,7 +5,8 @@ A rollout runs it inside the cluster's network, and also uses its options for wh
 `--note` writes a *note* to Redis, which makes `status` show that a change is under way, and `--node` adds which member
 is being restarted. `--end-note` removes the note. `--schedulers` records how many task schedulers are deployed.
 `--login` tests a login at one address, and prints that result instead of the members' state. `--message` does the same
-with a test message. `--reload-certificates` has a broker read its PEM files again.
+with a test message. `--reload-certificates` has a broker read its PEM files again, and `--transient` counts
+the messages that one would lose by stopping.
 """
 
 import json
@@ -23,6 +24,7 @@ from rmqcluster.operate.certificate_reload import reload_certificates
 from rmqcluster.operate.login_at import login_at
 from rmqcluster.operate.message_at import message_at
 from rmqcluster.operate.status_sources import read_sources
+from rmqcluster.operate.transient_messages import transient_messages
 
 NOTE_SECONDS = 60.0
 
@@ -47,6 +49,7 @@ NOTE_SECONDS = 60.0
     hidden=True,
     help="Only have this node read its PEM files again. `up` passes it.",
 )
+@click.option("--transient", hidden=True, help="Only count this node's transient messages. `up` passes it.")
 @command_options()
 def survey(
     session: Session,
@@ -57,19 +60,20 @@ def survey(
     login: tuple[str, str] | None,
     message: tuple[str, str] | None,
     reloading: Sequence[str] = (),
+    transient: str | None = None,
     **_: object,
 ) -> None:
     """Print the members' state as JSON, for a rollout."""
     if schedulers is not None:
         session.store.note_schedulers(schedulers)
-    echo_json(surveyed(session, note, node, end_note, login, message, reloading), indent=None)
+    echo_json(surveyed(session, note, node, end_note, login, message, reloading, transient), indent=None)
 
 
 def survey_output(session: Session, arguments: Sequence[str]) -> bytes:
     """Do what the command does with these arguments, but within this process. `--schedulers` is ignored."""
     params = survey.make_context("survey", list(arguments)).params
     with closing(session.store):
-        names = ("note", "node", "end_note", "login", "message", "reloading")
+        names = ("note", "node", "end_note", "login", "message", "reloading", "transient")
         document = surveyed(session, *(params[name] for name in names))
     return json.dumps(document).encode()
 
@@ -82,12 +86,16 @@ def surveyed(
     login: tuple[str, str] | None = None,
     message: tuple[str, str] | None = None,
     reloading: Sequence[str] = (),
+    transient: str | None = None,
 ) -> dict[str, Any]:
     """Write or remove the note about a change in Redis, if asked to, and return the members' state for JSON.
 
     With `login`, which is a listener and an address, only try to log in there, and return the result of that.
     With `message`, send a test message there instead. With `reloading`, only have those nodes read their PEM files.
+    With `transient`, only count that node's transient messages.
     """
+    if transient:
+        return {"transient": transient_messages(session, transient)}
     if reloading:
         return {"unanswered": reload_certificates(session, reloading)}
     if login:

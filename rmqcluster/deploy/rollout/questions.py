@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from rmqcluster.base.commands import BUILD, BUILD_UP
-from rmqcluster.deploy.rollout import applications, definitions, planner, plugins, rotation, survey, upgrade
+from rmqcluster.deploy.rollout import applications, definitions, planner, plugins, rotation, survey, transient, upgrade
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
     DefinitionsPlan,
@@ -115,7 +115,7 @@ class Observer:
     def plan(self) -> RolloutPlan:
         """Observe the cluster and return the plan, including the refusals for which it has to be asked further.
 
-        Those concern a new cookie, disabled plugins and members that leave. Raises PlatformUnavailable.
+        Those concern a new cookie, disabled plugins, and members that leave or move. Raises PlatformUnavailable.
         """
         observed = self.observe()
         plan = planner.plan(observed)
@@ -132,6 +132,10 @@ class Observer:
             refusals = plugins.refusals(observed, in_use)
             warnings = plugins.warnings(observed, in_use)
             plan = replace(plan, refusals=(*plan.refusals, *refusals), warnings=(*plan.warnings, *warnings))
+        for seat in observed.deployment.seats:
+            if seat.changes_host and not planner.is_down(observed, seat):
+                answer = document(self._platform.invoke(("survey", f"--transient={seat.node}"), ANSWER_SECONDS))
+                plan = transient.with_losses(plan, seat.name, answer.get("transient"))
         leaving_nodes = [seat.node for seat in planner.leavers(observed) if seat.deployed]
         return replace(plan, refusals=(*plan.refusals, *(self.retire_refusals(leaving_nodes) if leaving_nodes else ())))
 

@@ -45,6 +45,7 @@ class FakeSwarm(FakeEngine):
     previous: dict = field(default_factory=dict)
     rejects: str = ""  # a task whose description has these words
     takes_definitions: bool = False
+    transient: list | None = field(default_factory=list)  # the queues with such messages, on any member
     takes_applications: bool = False
     logged_in: Completed = field(default_factory=lambda: Completed(0, b"1", b""))
 
@@ -141,6 +142,8 @@ class FakeSwarm(FakeEngine):
         if arguments[0] != "survey":
             self.changes.append(" ".join(arguments[:2]))
             return Completed(0)
+        if arguments[-1].startswith("--transient="):
+            return Completed(0, json.dumps({"transient": self.transient}).encode())
         tasks = {f"rabbit@{name}": self.running[name][:1] for name in MEMBERS if name in self.there}
         members = {
             node: SurveyedMember(one[0].runs, one[0].runs, instance=one[0].id) if one else SurveyedMember()

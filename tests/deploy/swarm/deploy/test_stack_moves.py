@@ -102,6 +102,7 @@ def raising(error):
 def test_the_data_is_copied_before_the_drain_and_removed_at_the_end(operator, volumes):
     assert operator.up(**NEW) == MOVED
     assert "rabbitmq2: moves from manager2 to manager4, with all its data (0 MiB)" in "\n".join(operator.said)
+    assert "discards" not in "\n".join(operator.said)
     assert volumes.roles == {"manager4": Role.UNMARKED}
     assert operator.up(**NEW) == []
 
@@ -136,6 +137,22 @@ def test_ctrl_c_during_the_handover_starts_the_member_again(operator, volumes):
 
     assert operator.swarm.changes[-2:] == ["scale 0", "scale 1"]
     assert "rabbitmq2 is started again on manager2" in "\n".join(operator.said)
+
+
+@pytest.mark.parametrize(
+    ("queues", "words"),
+    [
+        ([{"vhost": "/fog", "queue": "cache", "messages": 1000}], "/fog cache loses its transient messages"),
+        (None, "could not be counted"),
+    ],
+)
+def test_transient_messages_need_consent(operator, volumes, queues, words):
+    operator.swarm.transient = queues
+
+    operator.up(**NEW)
+
+    assert words in operator.said[0]
+    assert "move and catch up rabbitmq2  [discards messages]" in "\n".join(operator.said)
 
 
 def test_a_placement_with_several_other_hosts_is_refused(operator, volumes):
