@@ -1,7 +1,8 @@
 """An operator who reads the DO lines of a simulated cluster, and types their commands until it is HEALTHY."""
 
 import argparse
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 
 from rmqcluster.base.commands import Advice
 from rmqcluster.cluster.control import guards, members, plans
@@ -13,7 +14,9 @@ from rmqcluster.cluster.status.history import read_past
 from rmqcluster.cluster.status.model import Sources, Status, Verdict
 from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.cluster.status.text import status_text
-from tests.sim.operations_rig import run
+from rmqcluster.errors import Busy
+from tests.sim import judge
+from tests.sim.kernel import Violation
 from tests.sim.world import World
 from tests.support.memory_store import MemoryStore
 
@@ -33,7 +36,7 @@ def await_hold(world: World, kind: HoldKind, seconds: float = STEP_SECONDS) -> N
     deadline = world.kernel.now + seconds
     while kind not in (member.held_kind for member in status(world).members):
         assert world.kernel.now < deadline, f"nobody is held as {kind}:\n{status_text(status(world))}"
-        run(world, READS_SECONDS)
+        world.kernel.run_until(world.kernel.now + READS_SECONDS)
 
 
 def follow(world: World, by_hand: Steps | None = None, decline: tuple[str, ...] = ()) -> list[str]:
@@ -46,6 +49,7 @@ def follow(world: World, by_hand: Steps | None = None, decline: tuple[str, ...] 
     taken: list[str] = []
     deadline = world.kernel.now + STEP_SECONDS
     step = None
+    earlier = list(world.state.events)
     since = world.kernel.now
     while (shown := status(world)).verdict is not Verdict.HEALTHY or shown.operation:
         assert world.kernel.now < deadline, f"the advice leads nowhere after {taken}:\n{status_text(shown)}"
@@ -55,16 +59,56 @@ def follow(world: World, by_hand: Steps | None = None, decline: tuple[str, ...] 
             step = first
             since = world.kernel.now
         if step is not None and world.kernel.now - since >= STEADY_SECONDS:
-            taken.append(step)
-            deadline = world.kernel.now + STEP_SECONDS
-            if step in by_hand:
-                by_hand[step]()
-            else:
-                _type(world, step, shown)
-        run(world, READS_SECONDS)
-        refused = [event.text for event in world.state.events if event.kind == "refused"]
+            with suppress(Busy):  # it says to try again
+                if step in by_hand:
+                    by_hand[step]()
+                else:
+                    _type(world, step, shown)
+                taken.append(step)
+                deadline = world.kernel.now + STEP_SECONDS
+        world.kernel.run_until(world.kernel.now + READS_SECONDS)
+        refused = [event.text for event in world.state.events if event.kind == "refused" and event not in earlier]
         assert not refused, f"after {taken}: {refused}"
     return taken
+
+
+def follow_to_the_end(world: World) -> None:
+    """Follows the advice as an operator whose lost disks are gone for good, and who agrees to every loss."""
+    world.operator.helps = False
+    by_hand = {
+        "a new volume too": lambda: _give_new_volumes(world),
+        "restart it": lambda: _restart(world, world.names),
+        "delete those queues": lambda: _delete_lost_queues(world),
+        "remove the obstacle": lambda: _delete_lost_queues(world),
+    }
+    try:
+        follow(world, by_hand)
+    except Violation:
+        raise
+    except AssertionError as failure:
+        raise Violation("L2", str(failure)) from None
+
+
+def _restart(world: World, nodes: Iterable[str]) -> None:
+    for node in nodes:
+        world.processes[node].kill()
+        world.start(node)
+
+
+def _give_new_volumes(world: World) -> None:
+    used = [node for node in world.names if world.disks[node].is_of_value]
+    for node in used:
+        assert world.disks[node].db is None, f"the advice destroys the data of {node}"
+        world.processes[node].kill()
+        world.wipe(node, broker_only=False)
+        world.start(node)
+    world.give_up_cluster()
+
+
+def _delete_lost_queues(world: World) -> None:
+    cluster = judge.serving_cluster(world)
+    sound = judge.sound_members(world, cluster)
+    cluster.queues = {name: q for name, q in cluster.queues.items() if len(q.voters & sound) >= q.majority}
 
 
 def _steps(shown: Status, by_hand: Steps) -> list[str]:
@@ -83,10 +127,16 @@ def _type(world: World, words: str, shown: Status) -> None:
     if words == "clear --identity":
         store.clear()
         assert not store.clear_identity(view.record.cluster_id)
+        world.give_up_cluster()
         return
     plan = _plan(words, view, shown.verdict)
     assert plan.refusal is None, f"{words} is refused: {plan.refusal}\n{status_text(shown)}"
     submit(store, plan.request, "operator", deadline_seconds(plan.request.kind, world.policy))
+    world.kernel.log("operator", words)
+    if plan.request.kind is OperationKind.ACCEPT:
+        if judge.has_lost_majority(world):
+            world.accept_loss(plan.request.subject, plan.request.lost or frozenset())
+        world.disks[plan.request.subject].db.damaged = False  # docs/disks.md says to move such a file off the volume
     world.operator.asked[plan.request.kind, plan.request.subject] = world.kernel.now
 
 

@@ -35,6 +35,7 @@ class Cluster:
     queues: dict[str, SimQueue] = field(default_factory=dict)
     served: bool = False  # a message was confirmed to a client
     committed_at: float = 0.0  # when a majority last served
+    is_half_recovered: bool = False  # a survivor boots alone, and has not given up the others yet
     repair_tries: dict[tuple[str, str], list[float]] = field(default_factory=dict)
 
 

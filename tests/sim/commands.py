@@ -165,6 +165,7 @@ class SimCommands:
         self._world.checker.acts.gives_up_others(self._process)
         db = self._process.disk.db
         db.cluster.members = {self._process.node: db}
+        db.cluster.is_half_recovered = True
         self._world.changed()
 
     def release(self) -> None:
@@ -180,6 +181,7 @@ class SimCommands:
         for queue in cluster.queues.values():
             queue.voters = {me}
             queue.confirmed = queue.confirmed_before = self._world.queues.log_of(cluster, queue, me)
+        cluster.is_half_recovered = False
         cluster.founding_id = recovered_id(self._world.state.operation)
         self._world.checker.committed.append(cluster.founding_id)
         self._world.checker.recovered.add(cluster.founding_id)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import OperationKind
+from tests.sim import judge
 from tests.sim.faults import Options
 from tests.sim.process import SimProcess
 from tests.sim.run import converge
@@ -19,7 +20,7 @@ def running_cluster(**options: object) -> World:
     world = World(SEED, Options(commands_fail=False, **options))  # type: ignore[arg-type]
     world.schedule()
     world.kernel.run_until(COLD_START_SECONDS)
-    assert world.checker.missing() == ""
+    assert judge.missing(world) == ""
     assert min(messages(world).values()) > 0
     return world
 

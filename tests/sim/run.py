@@ -1,8 +1,11 @@
 """One seed: a safety phase with faults, then none, and the world has to converge."""
 
 import hashlib
+from collections.abc import Callable
 from dataclasses import dataclass
 
+from tests.sim import judge
+from tests.sim.advice_rig import follow_to_the_end
 from tests.sim.copies import COPYING_SEEDS, draw_copying
 from tests.sim.faults import Options, draw
 from tests.sim.kernel import Violation
@@ -50,28 +53,38 @@ def run_world(seed: int, options: Options, plant: Plant = NOTHING, tracing: bool
 
 
 def converge(world: World) -> float:
-    """End all faults and let the world become whole. Returns the virtual seconds it took."""
+    """End all faults and let the world become whole, with the operator's help only where the judge allows that.
+
+    Returns the virtual seconds that the supervisors took for their part.
+    """
+    seconds = settle(world)
+    if judge.not_whole(world, set(world.names)):
+        follow_to_the_end(world)
+        _await(world, lambda: judge.not_whole(world, set(world.names)), "the advice was followed")
+    return seconds
+
+
+def settle(world: World) -> float:
+    """End all faults, and wait until the supervisors have done all that they must. Returns the virtual seconds."""
     world.heal()
+    return _await(world, lambda: judge.missing(world), "the last fault")
+
+
+def _await(world: World, missing: Callable[[], str], cause: str) -> float:
     began = world.kernel.now
     limit = began + CONVERGE_SECONDS + world.checker.links.back_off_seconds()
-    while missing := world.checker.missing():
+    while problem := missing():
         if world.kernel.now > max(limit, world.copies_of_replicas.advanced_at + CONVERGE_SECONDS):
-            raise Violation("L2", f"not whole {world.kernel.now - began:.0f} s after the last fault: {missing}")
+            raise Violation("L2", f"not whole {world.kernel.now - began:.0f} s after {cause}: {problem}")
         world.kernel.run_until(world.kernel.now + POLL_SECONDS)
     return world.kernel.now - began
 
 
 def lose_majority(world: World) -> None:
-    """Most disks of a whole cluster are wiped at once: nobody begins a new one, and each says what to do."""
+    """Most disks of a whole cluster are wiped at once: nobody begins a new one, and the advice brings it back."""
     world.lose_majority()
-    deadline = world.kernel.now + CONVERGE_SECONDS
-    while unsaid := world.checker.unsaid():
-        if world.kernel.now > deadline:
-            raise Violation("L2", f"a majority of the disks is lost, and {unsaid}")
-        world.kernel.run_until(world.kernel.now + POLL_SECONDS)
-    world.kernel.run_until(deadline)
-    if unsaid := world.checker.unsaid():
-        raise Violation("L2", f"a majority of the disks is lost, it was said, and now {unsaid}")
+    world.kernel.run_until(world.kernel.now + CONVERGE_SECONDS)
+    converge(world)
 
 
 def run_seed(seed: int, plant: Plant = NOTHING, tracing: bool = False) -> Result:

@@ -1,5 +1,6 @@
 """A simulated cluster, new or running."""
 
+from tests.sim import judge
 from tests.sim.faults import Options
 from tests.sim.world import World
 
@@ -18,5 +19,5 @@ def running_cluster(**options: object) -> World:
     """A whole, provisioned cluster of three."""
     world = new_world(**options)
     world.kernel.run_until(COLD_START_SECONDS)
-    assert world.checker.missing() == ""
+    assert judge.missing(world) == ""
     return world

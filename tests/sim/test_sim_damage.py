@@ -7,6 +7,7 @@ import pytest
 from rmqcluster.cluster.control import guards
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.operate.losses import losses
+from tests.sim import judge
 from tests.sim.operations_rig import follower, held, holder, is_back, lose_disk, run, run_until, running_cluster
 from tests.sim.run import converge
 
@@ -95,7 +96,7 @@ def test_it_is_rebuilt_by_itself_once_and_then_held(kind):
     world = running_cluster()
     node = follower(world)
     restart_damaged(world, node, kind)
-    run_until(world, lambda: world.checker.acts.aside and not world.checker.missing())
+    run_until(world, lambda: world.checker.acts.aside and not judge.missing(world))
 
     restart_damaged(world, node, kind)
     run(world, 60.0)
@@ -103,7 +104,7 @@ def test_it_is_rebuilt_by_itself_once_and_then_held(kind):
     assert world.checker.acts.aside == [node]
 
     assert world.operator.ask(OperationKind.REPLACE, node)
-    run_until(world, lambda: len(world.checker.acts.aside) == 2 and not world.checker.missing())
+    run_until(world, lambda: len(world.checker.acts.aside) == 2 and not judge.missing(world))
 
 
 def kill_during_rebuild(world, node, moment):
@@ -137,7 +138,7 @@ def test_a_rebuild_continues_after_a_restart_of_its_supervisor(moment, down_seco
         world.flush()
     world.start_later(node, down_seconds)
 
-    run_until(world, lambda: world.checker.acts.aside and not world.checker.missing())
+    run_until(world, lambda: world.checker.acts.aside and not judge.missing(world))
 
     assert world.checker.acts.aside == [node]
     assert world.disks[node].was_rebuilt
@@ -158,7 +159,7 @@ def test_a_member_whose_good_disk_returns_too_late_can_rejoin_at_once():
     assert not world.checker.acts.aside
 
     assert world.operator.ask(OperationKind.REJOIN, node)
-    run_until(world, lambda: world.checker.acts.aside and not world.checker.missing())
+    run_until(world, lambda: world.checker.acts.aside and not judge.missing(world))
 
 
 def test_a_rebuild_that_runs_out_of_room_blocks_nothing_and_continues_later():
@@ -173,7 +174,7 @@ def test_a_rebuild_that_runs_out_of_room_blocks_nothing_and_continues_later():
 
     world.disks[node].has_room = True
     world.processes[node].agent.file_watch.step()
-    run_until(world, lambda: world.checker.acts.aside and not world.checker.missing())
+    run_until(world, lambda: world.checker.acts.aside and not judge.missing(world))
 
 
 def test_files_that_were_repaired_in_time_boot_and_no_longer_count_as_damaged():

@@ -17,6 +17,7 @@ from rmqcluster.cluster.core.model import BrokerPhase, Marker, Stage
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.rules.damage import CHECK_SECONDS
+from tests.sim import judge
 from tests.sim.adoption_rig import hand_made
 from tests.sim.advice_rig import await_hold, follow, status
 from tests.sim.brokers import Cluster, Db, SimDisk
@@ -151,7 +152,7 @@ def test_blank_nodes_are_held_if_the_only_disk_that_is_left_is_damaged():
     run(world, world.policy.master_wait_seconds + NOTICE_SECONDS)
 
     assert [world.processes[node].agent.snapshot.decision.rule for node in (N1, N2)] == [465, 465]
-    assert world.checker.unsaid() == ""
+    assert judge.missing(world) == ""
 
 
 @ends(HoldKind.DAMAGED)

@@ -7,6 +7,7 @@ import pytest
 from rmqcluster.cluster.core.actions import StartOperation
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import CommandFailed
+from tests.sim import judge
 from tests.sim.commands import SimCommands
 from tests.sim.kernel import Violation
 from tests.sim.operations_rig import (
@@ -36,7 +37,7 @@ def test_wiped_member_is_replaced_and_nothing_is_lost() -> None:
     node, before = follower(world), messages(world)
     lose_disk(world, node)
     run_until(world, lambda: is_back(world, node))
-    run_until(world, lambda: world.checker.missing() == "")
+    run_until(world, lambda: judge.missing(world) == "")
 
     assert world.operator.asked == {}
     assert world.checker.acts.counts["forget"] == 1
@@ -130,7 +131,7 @@ def test_killed_in_maintenance() -> None:
     run(world, NOTICE_SECONDS)
 
     assert not world.processes[node].broker.drained
-    assert world.checker.missing() == ""
+    assert judge.missing(world) == ""
 
 
 @pytest.mark.parametrize(("all_restart", "told"), [(False, "StartOver"), (True, "refused")])

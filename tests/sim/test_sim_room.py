@@ -4,6 +4,7 @@ import pytest
 
 from rmqcluster.cluster.status.model import Status, Verdict
 from rmqcluster.supervisor.api.document import status_of
+from tests.sim import judge
 from tests.sim.operations_rig import follower, holder, is_back, lose_disk, run, run_until, running_cluster
 from tests.sim.status_checks import SETTINGS
 from tests.sim.world import World
@@ -34,7 +35,7 @@ def test_one_of_five_gets_its_stream_back_once_it_has_room() -> None:
     assert any(f"/ log needs 2.2 GiB on {node}" in note for note in status(world).notes)
 
     world.queues.disk_bytes[node] = 3 * GIB
-    run_until(world, lambda: world.checker.missing() == "")
+    run_until(world, lambda: judge.missing(world) == "")
     assert node in stream.voters
 
 
@@ -58,5 +59,5 @@ def test_withheld_redundancy_is_reported_and_repaired_later(is_measured: bool) -
     assert any(node in advice for advice in status(world).do)
 
     world.queues.disk_bytes, world.queues.unmeasured = {}, set()
-    run_until(world, lambda: world.checker.missing() == "")
+    run_until(world, lambda: judge.missing(world) == "")
     assert node in queues["q0"].voters

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.cluster.core.model import Stage
+from tests.sim import judge
 from tests.sim.faults import Options
 from tests.sim.world import World
 
@@ -51,4 +52,4 @@ def test_a_majority_of_blank_members_joins_and_never_founds(before, after, old_f
     wait(world, 30.0)
 
     assert {(disk.marker.cluster_id, disk.marker.stage) for disk in world.disks.values()} == {(founded, Stage.MEMBER)}
-    assert world.checker.missing() == ""
+    assert judge.missing(world) == ""

@@ -7,6 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from rmqcluster.cluster.core.model import BrokerPhase, Policy, Stage
+from tests.sim import judge
 from tests.sim.brokers import Cluster, Db, SimDisk
 from tests.sim.kernel import Fiber, Violation
 from tests.sim.process import SimProcess
@@ -93,7 +94,7 @@ def test_sizes(size: int) -> None:
     world = new_world(size=size, start_at=(0.0,) * size)
     world.kernel.run_until(COLD_START_SECONDS)
 
-    assert world.checker.missing() == ""
+    assert judge.missing(world) == ""
 
 
 def test_a_majority_is_enough() -> None:
@@ -121,7 +122,7 @@ def test_redis_late() -> None:
     assert world.clusters == []
     world.kernel.run_until(60.0 + COLD_START_SECONDS)
 
-    assert world.checker.missing() == ""
+    assert judge.missing(world) == ""
 
 
 @pytest.mark.ci
@@ -457,7 +458,7 @@ def test_redis_back_after_an_hour_judges_nobody(minutes: int) -> None:
     world.state.available = True
     world.kernel.run_until(world.kernel.now + 30.0)
 
-    assert world.checker.missing() == ""
+    assert judge.missing(world) == ""
     assert brokers == {n: p.broker.ready_at for n, p in world.processes.items()}
 
 

@@ -12,8 +12,8 @@ from rmqcluster.cluster.status.model import Sources
 from rmqcluster.supervisor.agent import agent
 from tests.sim import disks_rig as disks
 from tests.sim import operations_rig as operations
+from tests.sim import run
 from tests.sim.operator import Operator
-from tests.sim.run import run_seed
 from tests.sim.world import World
 from tests.support.builders.remark_builder import NONSENSE, TEXTS, without_words
 from tests.support.wording_checks import judgement
@@ -83,7 +83,9 @@ class Nonsense(str):
 
 
 def seeds():
-    assert [result.failure for result in map(run_seed, SEEDS)] == [None] * len(SEEDS)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(run, "converge", run.settle)  # nobody could follow garbled advice
+        assert [result.failure for result in map(run.run_seed, SEEDS)] == [None] * len(SEEDS)
 
 
 @pytest.mark.ci

@@ -19,7 +19,7 @@ from tests.sim.brokers import Cluster, Db, SimBroker, SimDisk
 from tests.sim.checkers import Checker
 from tests.sim.copies import Copies
 from tests.sim.faults import STALL_KINDS, Fault, Options
-from tests.sim.kernel import Kernel
+from tests.sim.kernel import Kernel, Violation
 from tests.sim.links import EFFECTS, Links
 from tests.sim.operator import Operator
 from tests.sim.plants import NOTHING, Plant
@@ -309,6 +309,26 @@ class World:
         disk.db.logs, disk.db.old = dict(logs), True
         disk.marker, disk.epoch, disk.generation = older.marker, older.epoch, older.generation
         disk.wiped = True
+
+    # ---- what the operator gives up ----
+    def give_up_cluster(self) -> None:
+        """Another cluster may have clients from now on. That is right only if no disk has this one's data."""
+        if any(disk.db is not None and disk.db.cluster.stamp for disk in self.disks.values()):
+            raise Violation("S1", "the advice gives up a cluster whose data is on a disk")
+        for cluster in self.clusters:
+            cluster.stamp = ""
+            cluster.served = False
+        self.checker.committed.clear()
+
+    def accept_loss(self, node: str, given_up: frozenset[str]) -> None:
+        """The disk of `node` counts as it is, and so do the other old copies if newer disks are given up."""
+        db = self.disks[node].db
+        for queue in db.cluster.queues.values():
+            queue.destroyed = True
+        db.old = False
+        for name, disk in self.disks.items():
+            if given_up and disk.db is not None:
+                disk.db.old = name in given_up
 
     # ---- faults ----
     def schedule(self) -> None:
