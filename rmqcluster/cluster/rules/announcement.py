@@ -79,7 +79,7 @@ def announcement(
         version=o.broker.version,
         mutual=evidence.membership_confirmed(o),
         view=o.view,
-        listed=o.view.members if o.view is not None else recorded_members,
+        listed=recorded_members if o.view is None or _is_half_recovered(o) else o.view.members,
         epoch_high=o.disk.epoch_high,
         management=identity.management,
         http=identity.http,
@@ -159,6 +159,17 @@ def _answers(o: Observation) -> bool | None:
     if o.view is not None:
         return True
     return False if o.probe_failed and o.broker.phase is BrokerPhase.READY else None
+
+
+def _is_half_recovered(o: Observation) -> bool:
+    """Tell whether this member's broker is alone without being proven so, and no other member serves.
+
+    A `recover` that ended after its broker had dropped the others leaves it so. The members on its disk then still
+    count, so that the operator can give them up by repeating the command.
+    """
+    is_member = o.disk.kind is DiskKind.DATA and o.disk.marker is not None and o.me in o.disk.marker.members
+    is_left_alone = evidence.stands_alone(o) and evidence.membership_confirmed(o) is False
+    return is_member and is_left_alone and not any(peer.mutual for peer in evidence.others(o).values())
 
 
 def announced_disk(o: Observation) -> DiskKind:

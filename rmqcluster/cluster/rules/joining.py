@@ -16,7 +16,7 @@ from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess, JoinByCommand, KillBroker
 from rmqcluster.cluster.core.evidence import stands_alone, strayed
-from rmqcluster.cluster.core.model import JoinMode, Observation, Purpose, Stage
+from rmqcluster.cluster.core.model import BrokerPhase, JoinMode, Observation, Purpose, Stage
 from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.shared import (
@@ -42,12 +42,20 @@ def meant_for_another_cluster(o: Observation) -> bool:
     """Tell whether the cluster id on this disk differs from that of the cluster that a node would join now.
 
     That happens if the founding that it began to join was replaced by another. The result is False if Redis cannot be
-    read, or if a member of the committed cluster lists this node anyway (`arrived`).
+    read, or if this node may have arrived in the committed cluster anyway.
     """
     current_id = evidence.target_cluster_id(o)
-    return (
-        o.store is not None and current_id is not None and current_id != o.disk.cluster_id and not evidence.arrived(o)
-    )
+    return o.store is not None and current_id not in (None, o.disk.cluster_id) and not _may_have_arrived(o)
+
+
+def _may_have_arrived(o: Observation) -> bool:
+    """Tell whether a member of the committed cluster lists this node, and may mean this disk.
+
+    A broker that is still booting to join through a node whose broker is down has arrived nowhere.
+    """
+    target = evidence.others(o).get(o.broker.target or "")
+    waits_in_vain = broker_starting(o) and target is not None and target.broker is BrokerPhase.DOWN
+    return evidence.arrived(o) and not waits_in_vain
 
 
 def meant_for_nothing(o: Observation) -> bool:

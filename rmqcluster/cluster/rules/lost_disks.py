@@ -128,7 +128,12 @@ def hold_lost_disk(o: Observation) -> Outcome:
         if not others_serve:
             return hold_old_disk(o)
     if not others_serve:
-        advice: str = steps("mount the right volume", "or start the members that have theirs; none of them serves now")
+        start_again = "only if all data is gone for good, give it a new volume too, to start again empty"
+        advice: str = steps(
+            "mount the right volume",
+            "or start the members that have theirs; none of them serves now",
+            start_again if _only_markers_are_left(o) else "",
+        )
         return holding(problem + "Nothing was done.", advice, HoldKind.BLANK_DISK)
     blocker = evidence.blocker(o)
     if blocker is None or blocker.kind is BlockerKind.WAITS:
@@ -147,6 +152,13 @@ def hold_lost_disk(o: Observation) -> Outcome:
         )
         advice = steps(_back_to_its_disk(o), rebuild)
     return holding(f"{problem}Nothing was done: {blocker.what}", advice, HoldKind.BLANK_DISK)
+
+
+def _only_markers_are_left(o: Observation) -> bool:
+    """Tell whether all members are present, and each is held because its volume has no data."""
+    holds = [peer.held for peer in evidence.others(o).values()]
+    is_everyone_held = o.store is not None and len(holds) + 1 >= o.policy.size
+    return is_everyone_held and all(hold and hold.kind is HoldKind.BLANK_DISK for hold in holds)
 
 
 def _back_to_its_disk(o: Observation) -> str:

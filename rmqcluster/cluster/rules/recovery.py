@@ -11,7 +11,7 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.cluster.core import evidence
+from rmqcluster.cluster.core import evidence, generations
 from rmqcluster.cluster.core.actions import EndOperation, KillBroker, Perform
 from rmqcluster.cluster.core.mnesia import has_blank_disk
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
@@ -82,6 +82,8 @@ def objections(o: Observation) -> tuple[str, ...]:
     operation = evidence.operation_on_me(o, OperationKind.RECOVER)
     if not was_a_member(o) or operation is None or not operation.consent:
         return ("it has no member's data, or the loss of the other members' data was not accepted",)
+    if broker_down(o) and (o.disk.damage is not None or generations.only_redis_objects(o)):
+        return ("its disk is damaged or an old copy, and has to be accepted first",)
     listed = frozenset(o.disk.marker.members if o.disk.marker is not None else ())
     listed |= o.view.members if o.view is not None else frozenset()
     if not listed:

@@ -167,6 +167,7 @@ def majority(picture: Picture) -> Iterator[Note]:
     survivor = picture.up[0] if picture.up else None
     command = Command(f"recover --from {survivor or 'NODE'}")
     may_recover = picture.sources.store is not None and all(picture.may_be_gone(node) for node in may_return)
+    may_recover = may_recover and not picture.listed <= _holds(picture).keys()  # it needs a member that can boot
     recover = Advice(f"only if the disks of {names(absent)} are all gone for good: ", command) if may_recover else ""
     places = [name(node) + picture.place(node) for node in may_return]
     held_for_rollback = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}

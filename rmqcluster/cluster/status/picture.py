@@ -315,7 +315,10 @@ def picture_of(sources: Sources) -> Picture:
     listed: frozenset[str] = frozenset()
     for view in known_views(sources).values():
         listed |= view.members
-    if not listed and sources.store is not None:
-        for announced in sources.store.announcements.values():
-            listed |= announced.listed
+    announcements = list(sources.store.announcements.values()) if sources.store is not None else []
+    if listed:  # A broker that an unfinished recovery has left alone also announces the members of its disk.
+        remembering = [said for said in announcements if said.view is not None and said.view.members < said.listed]
+    else:  # The disk of an unfinished join may only list the node itself.
+        remembering = [said for said in announcements if said.has_identity] or announcements
+    listed = listed.union(*(said.listed for said in remembering))
     return Picture(sources, describe_members(sources), listed)

@@ -113,8 +113,8 @@ def start_over(s: Contents, me: Actor, act: actions.StartOver) -> bool:
     """Discard the outdated state of a Redis that has gone back to an older copy, so that all members register again.
 
     This is refused unless the write of the node `act.missed` is still missing, so it happens only once however many
-    members notice. The key `went_back` then holds up new operations other than `recover`, until the epoch has risen or
-    that key expires.
+    members notice. The key `went_back` then holds up new operations other than `recover` and `accept`, until the epoch
+    has risen or that key expires.
     """
     if not s.went_back(act.missed, act.written_at):
         return False

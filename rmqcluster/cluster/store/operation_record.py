@@ -20,6 +20,7 @@ from rmqcluster.cluster.store.contents import Contents
 
 ID_DIGITS = 12  # short enough to read out; there is one operation at a time
 ASKER_LIMIT = 200  # the most characters in the description of who requested an operation
+WITHOUT_A_MAJORITY = (OperationKind.RECOVER, OperationKind.ACCEPT)  # no lease holder may be left to raise the epoch
 
 
 def start_operation(s: Contents, me: Actor, act: actions.StartOperation) -> bool:
@@ -29,8 +30,8 @@ def start_operation(s: Contents, me: Actor, act: actions.StartOperation) -> bool
     success.
 
     No operation begins during a roll call, while members may still restore a record that Redis has lost. If no roll
-    call has ever begun, there is no member to wait for. After Redis went back to an older copy, only a `recover` may
-    begin until the epoch has risen, or the key `went_back` has expired.
+    call has ever begun, there is no member to wait for. After Redis went back to an older copy, only `recover` and
+    `accept` may begin until the epoch has risen, or the key `went_back` has expired.
     """
     current = s.operation
     went_back_epoch = s.get(s.keys.went_back)
@@ -41,7 +42,7 @@ def start_operation(s: Contents, me: Actor, act: actions.StartOperation) -> bool
         return current.id == act.id
     if roll_call_age is not None and roll_call_age <= me.policy.roll_call_seconds:
         return False
-    if went_back_epoch is not None and s.epoch <= went_back_epoch and act.kind is not OperationKind.RECOVER:
+    if went_back_epoch is not None and s.epoch <= went_back_epoch and act.kind not in WITHOUT_A_MAJORITY:
         return False
     operation = Operation(
         id=act.id or me.draw(ID_DIGITS),

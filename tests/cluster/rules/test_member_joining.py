@@ -9,6 +9,7 @@ from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import (
     ALONE,
+    DOWN,
     ID,
     JOINING,
     NOW,
@@ -36,6 +37,17 @@ def test_570_kills_who_was_misled() -> None:
     disk = replace(JOINING, marker=Marker(OTHER_ID, Stage.JOINING, 1))
 
     fires(570, joiner(STARTING, disk=disk, store=joinable()), act.KillBroker)
+
+
+def test_570_kills_who_waits_for_a_founder_that_has_given_up():
+    """A member lists its name, but for the disk that it has lost."""
+    disk = replace(JOINING, marker=Marker(OTHER_ID, Stage.JOINING, 1))
+    gave_up = stored(says(B, broker=DOWN), member(C, mutual=None))
+    runs = stored(says(B, broker=STARTING), member(C, mutual=None))
+
+    fires(570, joiner(STARTING, disk=disk, store=gave_up), act.KillBroker)
+    assert decide(MEMBER_RULES, joiner(STARTING, disk=disk, store=runs)).actions == ()
+    assert decide(MEMBER_RULES, joiner(READY, disk=disk, store=gave_up)).actions == ()
 
 
 def test_575_kills_who_joins_nothing() -> None:

@@ -6,8 +6,11 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.disk import Damage
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Marker, Silence, Stage, View
 from rmqcluster.cluster.core.operations import OperationKind, recovered_id
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import (
     AMNESIC,
@@ -15,6 +18,7 @@ from tests.support.builders.rule_builder import (
     DOWN,
     GIVEN_UP,
     ID,
+    KNOWS_ALL,
     NOW,
     READY,
     SILENT,
@@ -119,3 +123,18 @@ def test_148_settles_once_it_serves() -> None:
     done = fires(148, recovering(READY, "op-1", "op-1/2"), act.Perform)
 
     assert done.actions[0].part == 3  # type: ignore[attr-defined]
+
+
+def test_141_refuses_for_a_disk_that_is_held():
+    """Its record would keep the operator from accepting that disk.
+
+    `fires` does not apply: a disk without a generation has to stay recoverable, on the operator's word.
+    """
+    behind_redis = stored(operation=GIVEN_UP, generations={A: 90})
+    old_copy = recovering(DOWN, disk=replace(KNOWS_ALL, generation=5), store=behind_redis)
+    damaged = recovering(DOWN, disk=replace(KNOWS_ALL, damage=Damage("a log is too short", "it is suspect")))
+
+    for o in (old_copy, damaged):
+        (refusal,) = decide(MEMBER_RULES, o).actions
+        assert refusal.outcome == "refused"
+        assert "accepted first" in refusal.text

@@ -92,10 +92,11 @@ def test_nothing_begins_before_the_epoch_has_risen(went_back: float, a: Member) 
     assert a.start(FORGET)
 
 
-def test_going_on_alone_waits_for_nobody(went_back: float, a: Member) -> None:
-    """`recover` is for a majority that is lost, so it cannot wait for one."""
+@pytest.mark.parametrize("kind", [OperationKind.RECOVER, OperationKind.ACCEPT])
+def test_going_on_alone_waits_for_nobody(went_back: float, a: Member, kind: OperationKind) -> None:
+    """These are for a majority that is lost, so they cannot wait for one."""
     assert start_over(a, went_back)
-    assert a.start(StartOperation(OperationKind.RECOVER, "rabbit@a", 300.0, "operator"))
+    assert a.start(StartOperation(kind, "rabbit@a", 300.0, "operator"))
 
 
 def test_an_emptied_store_is_no_older_copy(bench: Bench, went_back: float, a: Member) -> None:
