@@ -277,8 +277,8 @@ lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, the
 bench: setup ## measure on this machine and write docs/benchmarks.md
 	@$(PYTHON) -m bench
 
-sim: tools ## run seeded fault schedules in virtual time (SEEDS=1000), or replay one with its trace (SEED=17)
-	@$(PYTHON) -m tests.sim $(if $(SEED),--seed '$(SEED)',--seeds '$(SEEDS)')
+sim: tools ## run seeded fault schedules in virtual time (SEEDS=1000 FROM=0), or replay one with its trace (SEED=17, or SCENE=kept,blank,old/none/kept)
+	@$(PYTHON) -m tests.sim $(if $(SCENE),--scene '$(SCENE)',$(if $(SEED),--seed '$(SEED)',--seeds '$(SEEDS)' $(if $(FROM),--from '$(FROM)')))
 
 mutants: tools ## break each condition of the rule tables in turn; exit 1 if a change fails no test (ONLY=830)
 	@$(PYTHON) -m tests.mutants $(if $(ONLY),--only '$(ONLY) ')

@@ -66,6 +66,7 @@ STALL_KINDS = (
 STALL_SECONDS_MAX = 8.0
 BACK_OFF = 1.75  # TCP sends again ever more rarely, so a cut of 8 s lasts 14 s
 FORMED_SECONDS = 30.0
+PINNED_SEEDS_END = 5_200_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,6 +157,11 @@ def stall_options(faults: tuple[Fault, ...], size: int = 3, version: str = "3.10
     )
 
 
+def has_shipped_heartbeat(seed: int) -> bool:
+    """It is more work than one of 5 s. Seeds that tests may have pinned keep their share of one in five."""
+    return seed % 5 == 0 if seed < PINNED_SEEDS_END else seed % 5 in (0, 1)
+
+
 def _draw_common(seed: int) -> Options:
     r = random.Random(f"options {seed}")
     size = r.choices((3, 1, 2, 4, 5, 6, 7), (80, 6, 3, 3, 5, 1, 2))[0]
@@ -169,7 +175,7 @@ def _draw_common(seed: int) -> Options:
         start_at=tuple(r.uniform(0.0, spread) for _ in range(size)),
         redis_from=r.choice((0.0, 0.0, 0.0, r.uniform(0.0, 15.0))),
         boot_seconds=r.uniform(1.5, 6.0),
-        heartbeat_seconds=Policy().heartbeat_seconds if seed % 5 == 0 else 5.0,  # five times the work, so seldom
+        heartbeat_seconds=Policy().heartbeat_seconds if has_shipped_heartbeat(seed) else 5.0,
         by_command=r.random() < 0.15,
         locks=r.random() < 0.8,
         version=r.choice(("3.10.8", "4.3.6")),
