@@ -23,7 +23,7 @@ from rmqcluster.cli.jobs import JOBS
 from rmqcluster.cli.main import cli
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.rules.engine import Rule
-from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES, SUCCESSORS
 from rmqcluster.cluster.status.model import MemberStatus, OperationStatus, Status, Verdict
 from rmqcluster.cluster.store.keys import KEYS, rights
 from rmqcluster.supervisor.api import metrics
@@ -97,6 +97,11 @@ def rules(table: tuple[Rule, ...]) -> str:
         when = ", ".join(c.__name__.replace("_", " ") for c in rule.when) or "always"
         lines.append(f"| {rule.number} | {when} | {rule.then.__name__.replace('_', ' ')} | {rule.why} |")
     return "\n".join(lines)
+
+
+def retired_rules() -> str:
+    rows = (f"| {', '.join(map(str, numbers))} | {successor} |" for successor, numbers in SUCCESSORS.items())
+    return "\n".join(["| retired | now decided by |", "|---|---|", *rows])
 
 
 def task_rules() -> str:
@@ -277,7 +282,11 @@ BLOCKS = {
         "tasks": lambda: settings(TASK_SETTINGS),
         "stack": stack_settings,
     },
-    "docs/rules.md": {"member": lambda: rules(MEMBER_RULES), "monitor": lambda: rules(MONITOR_RULES)},
+    "docs/rules.md": {
+        "member": lambda: rules(MEMBER_RULES),
+        "monitor": lambda: rules(MONITOR_RULES),
+        "retired": retired_rules,
+    },
 }
 
 

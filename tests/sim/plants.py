@@ -25,16 +25,13 @@ from rmqcluster.cluster.core.records import Heartbeat
 from rmqcluster.cluster.rules.engine import Condition, Outcome, Rule
 from rmqcluster.cluster.rules.failing_disk import disk_unusable
 from rmqcluster.cluster.rules.founding import founding_boot, not_committed
-from rmqcluster.cluster.rules.lost_disks import data_lost
 from rmqcluster.cluster.rules.monitor_labels_and_queues import _begin
 from rmqcluster.cluster.rules.monitor_labels_and_queues import no_operation as nothing_under_way
 from rmqcluster.cluster.rules.partition import side_looks_smaller
 from rmqcluster.cluster.rules.shared import (
     broker_down,
     broker_ready,
-    join_is_granted,
     lease_is_mine,
-    target_known,
 )
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.cluster.store.actor import holds_claim, next_epoch
@@ -216,6 +213,7 @@ def without(rules: tuple[Rule, ...], *numbers: int) -> tuple[Rule, ...]:
 
 def with_conditions(rules: tuple[Rule, ...], number: int, *when: Condition) -> tuple[Rule, ...]:
     """The table with other conditions for one row."""
+    assert number in {r.number for r in rules}
     return tuple(replace(r, when=when) if r.number == number else r for r in rules)
 
 
@@ -294,7 +292,7 @@ NOT_HELD = Plant(
     runner=WelcomingRunner,
 )
 ANY_VOLUME = Plant("volume of another name", without(MEMBER_RULES, 274, 443), runner=WelcomingRunner)
-NO_MARKER_CHECK = Plant("marker not checked", without(MEMBER_RULES, 260, 270, 310, 340, 360, 370), volume_checks=False)
+NO_MARKER_CHECK = Plant("marker not checked", without(MEMBER_RULES, 270, 310, 340, 360, 370), volume_checks=False)
 NO_OBSTACLE = Plant("obstacle skipped", monitor_rules=replacing_at_once(MONITOR_RULES), runner=BlindRunner)
 BLIND_FORGET = Plant("forget without a look", runner=BlindRunner)
 NO_RECORD = Plant("operation record ignored", store=PrivateRecordStore)
@@ -302,7 +300,7 @@ NO_PAST = Plant("older copy believed", without(MEMBER_RULES, 628), without(MONIT
 NO_TARGET = Plant("target ignored", missing=to_default)
 NOT_FORGOTTEN = Plant(
     "replaced without a forget",
-    with_conditions(without(MEMBER_RULES, 235, 240, 250), 233, broker_down, data_lost, join_is_granted, target_known),
+    without(MEMBER_RULES, 235, 240, 250),
     replacing_at_once(MONITOR_RULES),
     runner=ForgetfulRunner,
 )

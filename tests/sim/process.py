@@ -409,7 +409,7 @@ class SimProcess:
             self._end(int(leaving.code), leaving.reason)
             return float("inf")
         snapshot = self.agent.snapshot
-        settled = snapshot is not None and snapshot.registered and snapshot.decision.rule >= 630
+        settled = snapshot is not None and snapshot.registered and snapshot.decision.is_settled
         return 4.0 if settled else 1.0
 
     def _end(self, code: int, reason: str) -> None:

@@ -151,7 +151,7 @@ def test_blank_nodes_are_held_if_the_only_disk_that_is_left_is_damaged():
     damage(world, {N3: ["q0"]})
     run(world, world.policy.master_wait_seconds + NOTICE_SECONDS)
 
-    assert [world.processes[node].agent.snapshot.decision.rule for node in (N1, N2)] == [465, 465]
+    assert [world.processes[node].agent.snapshot.decision.rule for node in (N1, N2)] == [460, 460]
     assert judge.missing(world) == ""
 
 

@@ -353,13 +353,16 @@ class Perform:
 
 
 @dataclass(frozen=True, slots=True)
-class SetAside:
+class ArchiveData:
     """Move data that the operator has given up into a dated directory beside it, so that the disk is blank.
 
     That is the data of a forgotten member, of another cluster, or of another node name.
     """
 
     operation: Operation
+
+
+SetAside = ArchiveData  # its released name
 
 
 @dataclass(frozen=True, slots=True)

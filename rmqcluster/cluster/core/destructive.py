@@ -8,11 +8,11 @@ from rmqcluster.cluster.core.model import BrokerPhase, Observation, Stage
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
 
 # The actions that are destructive in any situation.
-ALWAYS = (actions.ForgetName, actions.RemoveMember, actions.SetAside, actions.JoinByCommand, actions.StepAside)
+ALWAYS = (actions.ForgetName, actions.RemoveMember, actions.ArchiveData, actions.JoinByCommand, actions.StepAside)
 
 
 def is_destructive(action: object, o: Observation) -> bool:
-    """Tell whether the action destroys or moves aside data, stops a member's broker, or removes a member.
+    """Tell whether the action destroys or archives data, stops a member's broker, or removes a member.
 
     For an operation, `KINDS` decides. Of a destructive kind, the request and the first step count, and of a `recover`
     every step does.

@@ -419,3 +419,4 @@ class Decision:
     state: str = ""  # a word or two that `status` shows for this member
     held: Hold | None = None  # set if the member has to wait for the operator
     code: Code | None = None  # marks the decisions that other code has to recognise
+    is_settled: bool = False  # the broker has finished booting, and nothing is urgent

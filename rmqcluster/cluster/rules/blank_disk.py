@@ -1,13 +1,16 @@
 """Rules for a node whose disk is blank: it joins the existing cluster, or founds one if a majority is blank.
 
 It does neither without Redis. These rows come last for a broker that is down, so they also apply to a disk that holds
-only an unfinished founding or join, which is emptied before the boot. A founding is *spoiled* if its broker holds
-something that no founding creates; see `founding.py`.
+only an unfinished founding or join, which is emptied before the boot, and to a member that has lost its data and was
+forgotten. A founding is *spoiled* if its broker holds something that no founding creates; see `founding.py`.
 
 Each row of `RULES` has a number, conditions that must all hold, an outcome and a reason. `tables.py` merges the rows of
 all files, and the matching row with the lowest number decides.
 """
 
+from typing import TYPE_CHECKING
+
+from rmqcluster._moved import names_of
 from rmqcluster.base.commands import STATUS, Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence
@@ -33,6 +36,9 @@ from rmqcluster.cluster.rules.shared import (
     wait_for_operation,
 )
 from rmqcluster.errors import ExitCode
+
+if not TYPE_CHECKING:
+    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 
 def redis_silent(o: Observation) -> bool:
@@ -81,16 +87,15 @@ def only_blank_disks_present(o: Observation) -> bool:
     )
 
 
-def only_damaged_data_present(o: Observation) -> bool:
-    """Tell whether some nodes have data, and all of those are held because it is damaged."""
-    with_data = [peer for peer in evidence.others(o).values() if peer.has_identity]
-    return bool(with_data) and all(peer.damage and peer.held for peer in with_data)
-
-
 def no_sound_data_present(o: Observation) -> bool:
     """Tell whether some disks belong to a cluster, and all are held because their data is lost, old or damaged."""
     peers = [peer for peer in evidence.others(o).values() if peer.has_identity]
     return bool(peers) and all(peer.held and (peer.disk is DiskKind.AMNESIC or peer.damage) for peer in peers)
+
+
+def no_usable_data_present(o: Observation) -> bool:
+    """Tell whether none of the nodes that are present can become the master without the operator."""
+    return only_blank_disks_present(o) or no_sound_data_present(o)
 
 
 def claim_already_used(o: Observation) -> bool:
@@ -212,16 +217,6 @@ def hold_all_blank(o: Observation) -> Outcome:
     )
 
 
-def hold_for_damaged(o: Observation) -> Outcome:
-    """Hold this node, because no member can serve until the operator has decided about damaged files."""
-    damaged = ", ".join(evidence.identities(o))
-    return holding(
-        f"BLANK DISK, and nobody to join: the only data that is present, on {damaged}, is damaged.",
-        steps("start a member that has a sound disk", f"if there is none, follow the advice for {damaged}"),
-        HoldKind.BLANK_DISK,
-    )
-
-
 def hold_without_sound_data(o: Observation) -> Outcome:
     """Hold this node, because no member that is present can boot by itself."""
     nodes = evidence.identities(o)
@@ -235,6 +230,11 @@ def hold_without_sound_data(o: Observation) -> Outcome:
         steps("start a member that has a sound disk", last_resort),
         HoldKind.BLANK_DISK,
     )
+
+
+def hold_without_master(o: Observation) -> Outcome:
+    """Hold this node, with advice that depends on whether any disk still belongs to the cluster."""
+    return hold_without_sound_data(o) if evidence.identities(o) else hold_all_blank(o)
 
 
 def exit_without_master(o: Observation) -> Outcome:
@@ -296,10 +296,8 @@ RULES = section(broker_down,
     Rule(445, (target_known, join_not_granted, no_operation), request_join, "one disruptive operation at a time"),
     Rule(447, (target_known, join_not_granted), wait_for_operation, "one disruptive operation at a time"),
     Rule(450, (target_known,), join, "a blank node joins the proven master"),
-    Rule(460, (cluster_exists, only_blank_disks_present), hold_all_blank,
-         "founding again would create a second cluster under one prefix"),
-    Rule(465, (only_damaged_data_present,), hold_for_damaged, "no master appears until the operator decides"),
-    Rule(467, (no_sound_data_present,), hold_without_sound_data, "a member without its data never becomes master"),
+    Rule(460, (cluster_exists, no_usable_data_present), hold_without_master,
+         "no master appears until the operator decides, and a founding would create a second cluster"),
     Rule(470, (cluster_exists, master_wait_over), exit_without_master, "every wait has a timeout"),
     Rule(480, (cluster_exists,), wait_for_master, "one prefix, one cluster"),
     Rule(482, (spoiled_again,), hold_spoiled, "a third founding would fail like the two before"),

@@ -13,8 +13,6 @@ from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.shared import (
     boot_with_data,
     broker_down,
-    has_member_data,
-    unmarked,
     unregister,
     was_a_member,
 )
@@ -124,8 +122,7 @@ RULES = section(broker_down,
          "peers that could object to this disk are asked first; Redis need not answer"),
     Rule(320, (broken_configuration,), exit_configuration, "the broker fails the same way until a file changes"),
     Rule(330, (backing_off,), wait_for_backoff, "a broker that dies at once is not restarted in a tight loop"),
-    Rule(340, (has_member_data,), boot_with_data, "RabbitMQ rejoins by itself; Redis is not needed"),
-    Rule(350, (unmarked,), boot_with_data, "rmqcluster did not create this data: boot, then ask the peers"),
+    Rule(340, (was_a_member,), boot_with_data, "RabbitMQ rejoins by itself; Redis is not needed"),
     Rule(355, (unproven_data, reading_predates_exit), read_again, "others may have counted on this disk since then"),
     Rule(360, (founding_was_committed,), boot_with_data, "the founding was committed before the crash"),
     Rule(370, (join_may_have_succeeded,), boot_with_data, "the members list this node: it may have joined"),

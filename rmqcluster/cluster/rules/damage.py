@@ -16,7 +16,7 @@ from rmqcluster.cluster.core.remarks import BlockerKind, HoldKind
 from rmqcluster.cluster.core.retirement import retired
 from rmqcluster.cluster.rules import damage_advice
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
-from rmqcluster.cluster.rules.lost_disks import data_lost, majority_boots
+from rmqcluster.cluster.rules.lost_disks import cannot_join_yet, data_lost, majority_boots
 from rmqcluster.cluster.rules.shared import broker_down, foreign, forgotten, has_member_data, holding, unregister
 
 FAILED_BOOTS = 2  # One failed boot is no evidence, because RabbitMQ repairs some files during a boot that fails.
@@ -98,6 +98,11 @@ def files_damaged(o: Observation) -> bool:
     return o.disk.damage is not None
 
 
+def rebuild_has_obstacle(o: Observation) -> bool:
+    """Tell whether this damaged member keeps its data, instead of offering itself for a rebuild."""
+    return not data_lost(o)
+
+
 def wait_for_check(o: Observation) -> Outcome:
     """Wait until the files are checked, and hold this member if that takes too long."""
     if o.unchecked_since is not None and o.waited(o.unchecked_since, CHECK_SECONDS):
@@ -157,6 +162,7 @@ def _held(o: Observation, obstacle: str) -> Outcome:
 # fmt: off
 RULES = section(broker_down,
     Rule(222, (files_unchecked,), wait_for_check, "a member that has lost part of a log must not vote"),
-    Rule(239, (files_damaged, data_lost), await_rebuild, "it is replaced under the same proof as a wiped disk"),
-    Rule(276, (files_damaged,), hold_damaged, "a rebuild might not help, or lose data"),
+    Rule(239, (files_damaged, data_lost, cannot_join_yet), await_rebuild,
+         "it is replaced under the same proof as a wiped disk"),
+    Rule(276, (files_damaged, rebuild_has_obstacle), hold_damaged, "a rebuild might not help, or lose data"),
 )

@@ -36,11 +36,17 @@ class Rule:
     when: tuple[Condition, ...]
     then: Callable[[Observation], Outcome]
     why: str
+    is_settled: bool = False  # see `settled`
 
 
 def section(guard: Condition, *rules: Rule) -> tuple[Rule, ...]:
     """Return the rules with `guard` added as the first condition of each."""
     return tuple(replace(rule, when=(guard, *rule.when)) for rule in rules)
+
+
+def settled(*rules: Rule) -> tuple[Rule, ...]:
+    """Mark the rules for a broker that has finished booting. None is urgent, so the supervisor ticks less often."""
+    return tuple(replace(rule, is_settled=True) for rule in rules)
 
 
 def decide(rules: Sequence[Rule], o: Observation) -> Decision:
@@ -58,7 +64,9 @@ def decide(rules: Sequence[Rule], o: Observation) -> Decision:
         else:
             outcome = rule.then(o)
             reason = outcome.text or rule.why
-            return Decision(rule.number, reason, outcome.actions, outcome.state, outcome.held, outcome.code)
+            return Decision(
+                rule.number, reason, outcome.actions, outcome.state, outcome.held, outcome.code, rule.is_settled
+            )
     raise AssertionError("a rule table must end in a row that always holds")
 
 

@@ -14,7 +14,7 @@ from rmqcluster.cluster.core.disk import HANG_SECONDS, DiskState
 from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.model import Announcement, Observation
 from rmqcluster.cluster.core.records import DISK_FAILED
-from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section, settled
 from rmqcluster.cluster.rules.shared import broker_up, membership_confirmed, unregister
 
 # How long a disk must at least be the only one that fails. This allows for two probes, because disks that stall
@@ -90,6 +90,6 @@ def report_disk(o: Observation) -> Outcome:
 
 
 # fmt: off
-RULES = section(disk_unusable,
+RULES = settled(*section(disk_unusable,
     Rule(638, (broker_up, membership_confirmed), report_disk, "a stall may pass, or have a common cause"),
-)
+))

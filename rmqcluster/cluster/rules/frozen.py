@@ -11,7 +11,7 @@ from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import KillBroker
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.records import FROZEN
-from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section, settled
 from rmqcluster.cluster.rules.shared import broker_ready, has_member_data
 
 SYMPTOM = "its broker does not answer, and a majority serves without it"
@@ -81,8 +81,8 @@ def _blocker(o: Observation) -> str:
 
 
 # fmt: off
-RULES = section(broker_ready,
+RULES = settled(*section(broker_ready,
     Rule(647, (broker_frozen, frozen_too_long, restart_allowed), restart_frozen,
          "it serves nobody, and its disk keeps what it confirmed"),
     Rule(648, (broker_frozen,), report_frozen, "a broker that only stalls comes back by itself"),
-)
+))

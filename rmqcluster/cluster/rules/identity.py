@@ -13,7 +13,7 @@ from rmqcluster._moved import names_of
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence
-from rmqcluster.cluster.core.actions import ExitProcess, SetAside
+from rmqcluster.cluster.core.actions import ArchiveData, ExitProcess
 from rmqcluster.cluster.core.model import DiskKind, Observation
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.remarks import HoldKind
@@ -21,11 +21,9 @@ from rmqcluster.cluster.core.retirement import retired
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.shared import (
     broker_down,
-    foreign,
-    forgotten,
+    foreign_or_forgotten,
     has_member_data,
-    hold_foreign,
-    hold_forgotten,
+    hold_outsider,
     holding,
     join_is_granted,
     name_taken,
@@ -92,10 +90,10 @@ def wait_for_listing(o: Observation) -> Outcome:
     return Outcome(text="it began to retire: asking Redis whether the members still list it", state="waiting")
 
 
-def set_aside(o: Observation) -> Outcome:
-    """Move the old data aside, so that this node can join as a new member."""
+def archive_data(o: Observation) -> Outcome:
+    """Archive the old data, so that this node can join as a new member."""
     text = "its old data is moved aside; then it joins as a new member"
-    return Outcome((SetAside(under_way(o)),), text, "rejoining")
+    return Outcome((ArchiveData(under_way(o)),), text, "rejoining")
 
 
 def refuse_duplicate(o: Observation) -> Outcome:
@@ -137,17 +135,15 @@ RULES = section(broker_down,
     Rule(210, (name_taken, owner_proven_dead), take_name, "the last owner of this name is dead"),
     Rule(220, (name_taken, owner_alive), refuse_duplicate, "one name, one live instance"),
     Rule(230, (name_taken,), watch_owner, "a restart within the TTL is not a twin"),
-    Rule(258, (has_member_data, foreign, not_listed, join_is_granted, data_given_up), set_aside,
-         "the operator gave up the foreign data; a copy is kept"),
-    Rule(260, (has_member_data, foreign), hold_foreign, "two clusters must never mix"),
-    Rule(268, (has_member_data, forgotten, join_is_granted, data_given_up), set_aside,
-         "the operator gave up the old data; a copy is kept"),
+    Rule(268, (has_member_data, foreign_or_forgotten, not_listed, join_is_granted, data_given_up), archive_data,
+         "the operator gave up the data; a copy is kept"),
     Rule(269, (has_member_data, retired, no_longer_listed), hold_retired,
          "the broker of a member that has left would boot as a cluster of its own"),
-    Rule(270, (has_member_data, forgotten), hold_forgotten, "only an operator may give up data"),
+    Rule(270, (has_member_data, foreign_or_forgotten), hold_outsider,
+         "two clusters must never mix, and only an operator may give up data"),
     Rule(271, (has_member_data, retired, announcements_may_be_old), wait_for_listing,
          "it boots again only if the cluster has not let it go"),
-    Rule(272, (volume_of_another_node, not_listed, join_is_granted, may_rejoin), set_aside,
+    Rule(272, (volume_of_another_node, not_listed, join_is_granted, may_rejoin), archive_data,
          "the operator gave up the old name; a copy of its data is kept"),
     Rule(274, (volume_of_another_node,), hold_renamed,
          "a volume belongs to one node name: under another name the cluster would lose one member and gain a new one"),

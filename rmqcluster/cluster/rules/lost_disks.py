@@ -27,16 +27,9 @@ from rmqcluster.cluster.rules.shared import (
     broker_down,
     broker_up,
     has_member_data,
-    hold_surplus,
     holding,
-    join,
     join_is_granted,
-    join_would_cost_majority,
-    no_operation,
-    no_place_left,
     not_listed,
-    put_off_join,
-    request_join,
     target_known,
     under_way,
     wait_for_operation,
@@ -94,6 +87,15 @@ def name_still_listed(o: Observation) -> bool:
 def no_blocker(o: Observation) -> bool:
     """Tell whether the lease holder reports nothing that blocks this node's return."""
     return not evidence.blocker(o)
+
+
+def cannot_join_yet(o: Observation) -> bool:
+    """Tell whether the old member of this name may still be listed, or the cluster has no master to join.
+
+    Once that is over, the node joins by the rules of `blank_disk.py`.
+    """
+    is_forgotten = not_listed(o) and (join_is_granted(o) or no_blocker(o))
+    return not (is_forgotten and evidence.committed_id(o) is not None and target_known(o))
 
 
 def was_never_committed(o: Observation) -> bool:
@@ -250,16 +252,9 @@ def wait_for_forget(o: Observation) -> Outcome:
 # fmt: off
 RULES = (
     *section(broker_down,
-        Rule(229, (data_lost, not_listed, no_blocker, join_would_cost_majority), put_off_join,
-             "a join that breaks off must leave a majority"),
-        Rule(233, (data_lost, join_is_granted, not_listed, target_known), join,
-             "its old membership is forgotten: it joins as a new member"),
         Rule(235, (name_still_listed,), wait_for_forget, "its old membership has to be forgotten before it boots"),
-        Rule(236, (data_lost, not_listed, target_known, no_place_left), hold_surplus,
-             "another node has taken its place"),
-        Rule(237, (data_lost, not_listed, no_blocker, target_known, no_operation), request_join,
-             "its old membership is already forgotten: it joins as a new member"),
-        Rule(240, (data_lost,), hold_lost_disk, "a member without its data is a new node with an old name"),
+        Rule(240, (data_lost, cannot_join_yet), hold_lost_disk,
+             "a member without its data is a new node with an old name"),
         Rule(250, (blank_under_known_name,), hold_lost_disk, "the cluster still lists the old member"),
         Rule(255, (founded_under_known_name,), hold_lost_disk, "the members list this name for another disk"),
         Rule(280, (was_a_member, generations.only_redis_objects), hold_old_disk,

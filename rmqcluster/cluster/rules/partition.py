@@ -21,7 +21,7 @@ from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import KillBroker, LoadTables, StopBroker
 from rmqcluster.cluster.core.mnesia import AWAITS_ALL, PARTITIONED
 from rmqcluster.cluster.core.model import Observation, View
-from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section, settled
 from rmqcluster.cluster.rules.shared import (
     broker_ready,
     broker_starting,
@@ -106,10 +106,10 @@ def _rank(side: View) -> tuple[int, list[str]]:
 RULES = (
     Rule(601, (broker_starting, awaits_absent_members), restart_paused,
          "it would wait for all members, and the majority may need it"),
-    *section(broker_ready,
+    *settled(*section(broker_ready,
         Rule(634, (membership_confirmed, on_smaller_side, mnesia_partitioned), restart_partitioned,
              "Mnesia reunites only when one side boots again; the smaller side does"),
         Rule(636, (membership_confirmed, on_smaller_side, not_checked_lately), check_mnesia,
              "a network partition heals by itself, one that only Mnesia remembers does not"),
-    ),
+    )),
 )

@@ -9,6 +9,9 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
+from typing import TYPE_CHECKING
+
+from rmqcluster._moved import names_of
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import EndOperation, KillBroker, LoadTables, RaiseEpoch, StopBroker, WriteMarker
 from rmqcluster.cluster.core.mnesia import APART, STANDING, have_waited, missed_with_joiners, patience_seconds
@@ -16,18 +19,16 @@ from rmqcluster.cluster.core.model import Observation, Purpose, Stage
 from rmqcluster.cluster.core.operations import LATE, ON_A_SERVING_BROKER, OperationKind
 from rmqcluster.cluster.core.records import NO_MAJORITY
 from rmqcluster.cluster.core.remarks import Code
-from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section, settled
 from rmqcluster.cluster.rules.shared import (
     STANDING_SECONDS,
     broker_ready,
     broker_starting,
     cluster_name,
-    foreign,
-    forgotten,
+    foreign_or_forgotten,
     found_for,
     has_member_data,
-    hold_foreign,
-    hold_forgotten,
+    hold_outsider,
     membership_confirmed,
     name_taken,
     owner_proven_dead,
@@ -38,6 +39,9 @@ from rmqcluster.cluster.rules.shared import (
     unmarked,
     unregister,
 )
+
+if not TYPE_CHECKING:
+    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 APART_SECONDS = 60.0  # how long a booting broker may need to reach the metadata of peers that run
 
@@ -132,15 +136,9 @@ def restart_cut_off(o: Observation) -> Outcome:
     return Outcome((KillBroker(text),), text, "booting")
 
 
-def stop_foreign(o: Observation) -> Outcome:
-    """Stop the broker and hold the node, because its volume belongs to another cluster."""
-    hold = hold_foreign(o)
-    return Outcome((StopBroker(hold.text),), hold.text, hold.state, hold.held)
-
-
-def stop_forgotten(o: Observation) -> Outcome:
-    """Stop the broker and hold the node, because its cluster has forgotten it."""
-    hold = hold_forgotten(o)
+def stop_outsider(o: Observation) -> Outcome:
+    """Stop the broker and hold the node, because its volume is foreign or forgotten."""
+    hold = hold_outsider(o)
     return Outcome((StopBroker(hold.text),), hold.text, hold.state, hold.held)
 
 
@@ -237,31 +235,29 @@ RULES = (
     *section(broker_starting,
         Rule(605, (application_stopped,), restart_stopped,
              "it does not recover by itself, and its peers may wait for it"),
-        Rule(606, (has_member_data, foreign, forgotten_confirmed), stop_foreign,
-             "the members' brokers do not list it, and belong to another cluster"),
+        Rule(606, (has_member_data, foreign_or_forgotten, forgotten_confirmed), stop_outsider,
+             "it would wait forever for peers whose brokers do not list it"),
         Rule(607, (cut_off_from_peers,), restart_cut_off, "it would wait forever for peers that run; its data stays"),
-        Rule(608, (has_member_data, forgotten, forgotten_confirmed), stop_forgotten,
-             "a forgotten member would wait forever for peers that no longer list it"),
         Rule(609, (may_wait_for_ever,), load_tables,
              "a majority of the disks has all that was committed: it need not wait for the others"),
         Rule(610, (), wait_for_boot, "the broker reports when it is ready"),
     ),
     Rule(620, (unmarked, broker_ready, membership_confirmed, adoptable), adopt,
          "an existing cluster is joined as it is; its adoption waits for the operator"),
-    *section(broker_ready,
-        Rule(628, (membership_confirmed, maintenance_requested_late), refuse_late,
-             "a request is carried out once: Redis may have been restored with an old copy of it"),
-        Rule(630, (membership_confirmed, maintenance_requested), perform,
-             "the operator requested it, and this member's supervisor carries it out"),
-        Rule(640, (membership_confirmed,), steady, "confirmed member"),
-        Rule(641, (has_member_data, foreign, forgotten_confirmed), stop_foreign,
-             "the peers' brokers do not list it, and belong to another cluster: no client may connect"),
-        Rule(642, (has_member_data, foreign), hold_foreign, "two clusters must never mix"),
-        Rule(643, (has_member_data, forgotten_confirmed), stop_forgotten,
-             "the peers' brokers no longer list it: no client may connect, its data stays"),
-        Rule(644, (has_member_data, forgotten), hold_forgotten, "only an operator may give up data"),
-        Rule(646, (unmarked,), report_unmarked, "data that rmqcluster did not create has to be proven"),
-        Rule(650, (not_all_heard,), ask_peers, "unknown is not false"),
+    Rule(628, (broker_ready, membership_confirmed, maintenance_requested_late), refuse_late,
+         "a request is carried out once: Redis may have been restored with an old copy of it"),
+    *settled(
+        *section(broker_ready,
+            Rule(630, (membership_confirmed, maintenance_requested), perform,
+                 "the operator requested it, and this member's supervisor carries it out"),
+            Rule(640, (membership_confirmed,), steady, "confirmed member"),
+            Rule(643, (has_member_data, forgotten_confirmed), stop_outsider,
+                 "the peers' brokers do not list it: no client may connect, its data stays"),
+            Rule(644, (has_member_data, foreign_or_forgotten), hold_outsider,
+                 "two clusters must never mix, and only an operator may give up data"),
+            Rule(646, (unmarked,), report_unmarked, "data that rmqcluster did not create has to be proven"),
+            Rule(650, (not_all_heard,), ask_peers, "unknown is not false"),
+        ),
+        Rule(690, (), unproven, "local health does not prove membership"),
     ),
-    Rule(690, (), unproven, "local health does not prove membership"),
 )

@@ -1,22 +1,33 @@
 """Conditions and outcomes that no rule uses any more. They stay importable from the modules that released them.
 
-Rule 704 has replaced rules 238, 257, 705, 715, 742 to 744, 751 and 753, which ended orphaned records.
+`tables.SUCCESSORS` says which rule has taken the place of each retired one.
 """
 
+from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence, upkeep
-from rmqcluster.cluster.core.actions import EndOperation
+from rmqcluster.cluster.core.actions import EndOperation, StopBroker
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.cluster.core.operations import KINDS, By, OperationKind, is_automatic
+from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.core.renewal import HANG_SECONDS, REQUEST_SECONDS
 from rmqcluster.cluster.rules.engine import Outcome
-from rmqcluster.cluster.rules.identity import volume_of_another_node
+from rmqcluster.cluster.rules.identity import archive_data, volume_of_another_node
 from rmqcluster.cluster.rules.lost_disks import blank_under_known_name, data_lost, founded_under_known_name
 from rmqcluster.cluster.rules.monitor_joins import join_under_way
 from rmqcluster.cluster.rules.monitor_operations import lease_free
-from rmqcluster.cluster.rules.shared import has_member_data, join_is_granted, store, under_way
+from rmqcluster.cluster.rules.shared import (
+    has_member_data,
+    hold_foreign,
+    hold_forgotten,
+    holding,
+    join_is_granted,
+    store,
+    under_way,
+)
 
 UNCLAIMED_SECONDS = REQUEST_SECONDS
 WITHOUT_DATA = (DiskKind.BLANK, DiskKind.AMNESIC, DiskKind.UNCOMMITTED)
+set_aside = archive_data
 
 
 def operation_abandoned(o: Observation) -> bool:
@@ -192,3 +203,31 @@ def end_replacement(o: Observation) -> Outcome:
     """End this node's replacement as failed, so that the operator can follow the advice of its hold."""
     text = f"{o.me} was forgotten, but now has data that only the operator may give up: see status"
     return Outcome((EndOperation(under_way(o), "failed", text),), text, "waiting")
+
+
+def only_damaged_data_present(o: Observation) -> bool:
+    """Tell whether some nodes have data, and all of those are held because it is damaged."""
+    with_data = [peer for peer in evidence.others(o).values() if peer.has_identity]
+    return bool(with_data) and all(peer.damage and peer.held for peer in with_data)
+
+
+def hold_for_damaged(o: Observation) -> Outcome:
+    """Hold this node, because no member can serve until the operator has decided about damaged files."""
+    damaged = ", ".join(evidence.identities(o))
+    return holding(
+        f"BLANK DISK, and nobody to join: the only data that is present, on {damaged}, is damaged.",
+        steps("start a member that has a sound disk", f"if there is none, follow the advice for {damaged}"),
+        HoldKind.BLANK_DISK,
+    )
+
+
+def stop_foreign(o: Observation) -> Outcome:
+    """Stop the broker and hold the node, because its volume belongs to another cluster."""
+    hold = hold_foreign(o)
+    return Outcome((StopBroker(hold.text),), hold.text, hold.state, hold.held)
+
+
+def stop_forgotten(o: Observation) -> Outcome:
+    """Stop the broker and hold the node, because its cluster has forgotten it."""
+    hold = hold_forgotten(o)
+    return Outcome((StopBroker(hold.text),), hold.text, hold.state, hold.held)

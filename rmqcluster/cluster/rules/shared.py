@@ -91,6 +91,11 @@ def forgotten(o: Observation) -> bool:
     return bool(evidence.unlisted_by(o)) and not listed_by_own_cluster and evidence.all_said_whom_they_list(o)
 
 
+def foreign_or_forgotten(o: Observation) -> bool:
+    """Tell whether the cluster that runs here does not count this disk among its members."""
+    return foreign(o) or forgotten(o)
+
+
 def not_busy(o: Observation) -> bool:
     """Tell whether no long action of this supervisor is running."""
     return o.busy is None
@@ -278,6 +283,11 @@ def hold_forgotten(o: Observation) -> Outcome:
     )
 
 
+def hold_outsider(o: Observation) -> Outcome:
+    """Hold a node whose volume is foreign or forgotten, and say which."""
+    return hold_foreign(o) if foreign(o) else hold_forgotten(o)
+
+
 def hold_surplus(o: Observation) -> Outcome:
     """Hold a node for which the cluster has no place left."""
     members = sorted(evidence.places(o))
@@ -323,7 +333,7 @@ def boot_with_data(o: Observation) -> Outcome:
 def join(o: Observation) -> Outcome:
     """Boot the broker without data, so that it joins through the master or the founder.
 
-    The data of an unfinished founding or join is deleted first. An old copy or damaged data is moved aside.
+    The data of an unfinished founding or join is deleted first. An old copy or damaged data is archived.
     """
     target = evidence.join_target(o)
     assert target is not None, "guarded by target_known"

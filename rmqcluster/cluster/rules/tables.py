@@ -55,8 +55,27 @@ MONITOR_RULES = _in_order(
     monitor_operations.RULES, monitor_labels_and_queues.RULES, adoption.MONITOR_RULES, set_aside.MONITOR_RULES
 )
 
+# The retired numbers, by the rule that now decides in their place. Stored events and members of earlier releases
+# still name them, so none is ever used again.
+SUCCESSORS = {
+    268: (258,),
+    270: (260,),
+    340: (350,),
+    443: (236,),
+    444: (229,),
+    445: (237,),
+    450: (233,),
+    460: (465, 467),
+    606: (608,),
+    643: (641,),
+    644: (642,),
+    704: (238, 257, 705, 715, 742, 743, 744, 751, 753),
+}
+
 
 def render_tables() -> str:
     """Format both tables, as `explain` prints them."""
     member = render("What a member does with its own broker", MEMBER_RULES)
-    return f"{member}\n\n{render('What the lease holder does for the cluster', MONITOR_RULES)}"
+    monitor = render("What the lease holder does for the cluster", MONITOR_RULES)
+    retired = (f"{', '.join(map(str, numbers))}: now {successor}" for successor, numbers in SUCCESSORS.items())
+    return f"{member}\n\n{monitor}\n\nRules of earlier releases\n{'; '.join(retired)}"

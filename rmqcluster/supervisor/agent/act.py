@@ -94,7 +94,7 @@ class Executor:
             actions.InspectFounding: self._inspect_founding,
             actions.LoadTables: self._load_tables,
             actions.Perform: self._perform,
-            actions.SetAside: self._set_aside,
+            actions.ArchiveData: self._archive,
             actions.Report: self._report,
             actions.ExitProcess: lambda _act, _observation, _decision: None,
             **dict.fromkeys(STORE_ACTIONS, lambda act, _observation, _decision: self._worker.submit(act)),
@@ -322,8 +322,8 @@ class Executor:
         self.event("begin", decision.reason, decision.rule, act.epoch, act.operation.id)
         self._long_acts.run(str(act.operation.kind), lambda: self._runner.run(act, observation, decision.rule))
 
-    def _set_aside(self, act: actions.SetAside, observation: Observation, decision: Decision) -> None:
-        """Move a forgotten member's data aside, once a fresh reading has confirmed that the operation still stands.
+    def _archive(self, act: actions.ArchiveData, observation: Observation, decision: Decision) -> None:
+        """Archive a forgotten member's data, once a fresh reading has confirmed that the operation still stands.
 
         This takes two ticks. The first has another thread read the record again. In the second, the loop itself moves
         the data, because a tick could otherwise observe a half-moved disk.
@@ -340,7 +340,7 @@ class Executor:
         return self._volume.set_aside(observation.disk.damage.evidence if observation.disk.damage is not None else "")
 
     def _confirm(self) -> None:
-        """Read the operation record again, and remember its id and the time for `_set_aside`."""
+        """Read the operation record again, and remember its id and the time for `_archive`."""
         operation = self._store.read_operation()
         self._memory.confirmed = (operation.id if operation is not None else "", self._clock.monotonic())
 

@@ -125,8 +125,7 @@ class Supervisor:
     def _wait_and_dispatch(self) -> None:
         """Wait for input, at most until the next tick is due, and dispatch it."""
         snapshot = self._agent.snapshot
-        # Rules are numbered in the order of a member's life. From 630 on, its broker has finished booting.
-        is_steady = snapshot is not None and snapshot.registered and snapshot.decision.rule >= 630
+        is_steady = snapshot is not None and snapshot.registered and snapshot.decision.is_settled
         seconds = STEADY_TURN_SECONDS if is_steady else UNSETTLED_TURN_SECONDS
         self._await_input(STOPPING_TURN_SECONDS if self._budget.has_begun else seconds)
         if {SIGTERM, SIGINT} & self._wakeup.drain():

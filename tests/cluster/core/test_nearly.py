@@ -86,15 +86,15 @@ MEMBER = {
     "148 busy": (650, recovering(READY, *DONE[:2], busy="recover")),
     "210 the name is mine": (340, observe(DATA, store=stored(owner=MINE), owner_moves=2)),
     "602 the name is mine": (640, serving(store=committed(owner=MINE))),
-    "233 somebody lists it": (
+    "450 somebody lists it": (
         240,
         observe(AMNESIC, store=committed(operation=operation(OperationKind.REPLACE, ready=True))),
     ),
-    "233 nobody to join": (240, replace(replaced(AMNESIC), store=replace(replaced(AMNESIC).store, master=None))),
-    "236 somebody lists it": (240, observe(AMNESIC, store=committed(member(B, {B, C, "rabbit@d"}), member(C)))),
-    "237 nobody to join": (240, observe(AMNESIC, store=replace(joinable(None), master=None))),
-    "237 something in the way": (240, observe(AMNESIC, store=joinable(None, findings=(f"{A} waits for replicas",)))),
-    "237 somebody is busy": (240, observe(AMNESIC, store=joinable(OperationKind.REPLACE, C))),
+    "450 nobody to join": (240, replace(replaced(AMNESIC), store=replace(replaced(AMNESIC).store, master=None))),
+    "443 somebody lists it": (240, observe(AMNESIC, store=committed(member(B, {B, C, "rabbit@d"}), member(C)))),
+    "445 nobody to join": (240, observe(AMNESIC, store=replace(joinable(None), master=None))),
+    "445 something in the way": (240, observe(AMNESIC, store=joinable(None, findings=(f"{A} waits for replicas",)))),
+    "445 somebody is busy": (447, observe(AMNESIC, store=joinable(OperationKind.REPLACE, C))),
     "268 listed": (340, observe(DATA, store=committed(operation=GRANTED))),
     "268 a join": (450, observe(JOINING, store=WITHOUT_ME)),
     "272 not granted": (274, observe(RENAMED, store=replace(WITHOUT_ME, operation=REJOIN))),
@@ -113,9 +113,9 @@ MEMBER = {
     "587 in company": (595, joiner(READY, **IN_COMPANY)),
     "593 boots": (609, joiner(STARTING, broker=replace(broker(STARTING, Purpose.DATA), since=NOW - 181.0))),
     "606 a founding": (610, observe(STRANGE, broker=broker(STARTING, Purpose.DATA), **NOT_KNOWN)),
-    "641 a founding": (690, observe(STRANGE, broker=broker(READY, Purpose.DATA), view=TOGETHER, **NOT_KNOWN)),
-    "608 a join": (610, observe(JOINED, broker=broker(STARTING, Purpose.DATA, since=NOW - 5.0), **FORGOTTEN_JOIN)),
-    "608 Redis knows it": (
+    "643 a founding": (690, observe(STRANGE, broker=broker(READY, Purpose.DATA), view=TOGETHER, **NOT_KNOWN)),
+    "606 a join": (610, observe(JOINED, broker=broker(STARTING, Purpose.DATA, since=NOW - 5.0), **FORGOTTEN_JOIN)),
+    "606 Redis knows it": (
         610,
         observe(KNOWS_ALL, broker=broker(STARTING), store=committed(), peer_views=FORGOTTEN["peer_views"]),
     ),
@@ -125,7 +125,7 @@ MEMBER = {
     "628 unproven": (650, serving(**UNHEARD, operation_read_late_seconds=99.0)),
     "630 unproven": (650, serving(**UNHEARD)),
     "644 a founding": (690, observe(FOUNDING, broker=UP, view=TOGETHER, store=FORGOTTEN["store"])),
-    "642 unmarked": (646, observe(UNMARKED, broker=UP, view=ALONE, store=committed())),
+    "644 unmarked": (646, observe(UNMARKED, broker=UP, view=ALONE, store=committed())),
 }
 BEHIND = report(queue(caught_up=frozenset({A, B})))
 ELSEWHERE = {"operation": operation(OperationKind.GROW, "", executor=B)}

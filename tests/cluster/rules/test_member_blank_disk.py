@@ -293,12 +293,12 @@ def test_495_joins_no_founding_beside_a_cluster_that_was_seen(disk: Disk) -> Non
     assert "was seen before" in fires(495, o).reason
 
 
-def test_465_is_held_if_the_only_data_is_damaged_and_awaits_the_operator():
+def test_460_is_held_if_the_only_data_is_damaged_and_awaits_the_operator():
     hold = Hold("DAMAGED FILES", "accept them", HoldKind.DAMAGED)
     sound = says(B, disk=DiskKind.DATA, cluster_id=ID)
     damaged = replace(sound, damage="a log is too short", held=hold)
 
-    assert B in str(fires(465, observe(store=stored(damaged))).held)
+    assert B in str(fires(460, observe(store=stored(damaged))).held)
     fires(480, observe(store=stored(replace(damaged, held=None))))
     fires(480, observe(store=stored(damaged, replace(sound, node=C))))
 
@@ -306,17 +306,17 @@ def test_465_is_held_if_the_only_data_is_damaged_and_awaits_the_operator():
 @pytest.mark.parametrize(
     ("kind", "advice"), [(HoldKind.BLANK_DISK, f"give {B} a new volume"), (HoldKind.OLD_COPY, f"the advice for {B}")]
 )
-def test_467_is_held_if_the_only_members_have_lost_their_data(kind, advice):
+def test_460_is_held_if_the_only_members_have_lost_their_data(kind, advice):
     lost = says(B, disk=DiskKind.AMNESIC, cluster_id=ID, held=Hold("its data is gone", "mount it", kind))
 
-    assert advice in fires(467, observe(store=stored(lost))).held.do
+    assert advice in fires(460, observe(store=stored(lost))).held.do
     fires(480, observe(store=stored(replace(lost, held=None))))
     fires(480, observe(store=stored(lost, says(C, disk=DiskKind.DATA, cluster_id=ID))))
 
 
-def test_467_does_not_advise_a_new_volume_beside_damaged_data():
+def test_460_does_not_advise_a_new_volume_beside_damaged_data():
     lost = says(B, disk=DiskKind.AMNESIC, cluster_id=ID, held=Hold("it is gone", "mount it", HoldKind.BLANK_DISK))
     hold = Hold("DAMAGED FILES", "accept them", HoldKind.DAMAGED)
     damaged = says(C, disk=DiskKind.DATA, cluster_id=ID, damage="a log is too short", held=hold)
 
-    assert "new volume" not in fires(467, observe(store=stored(lost, damaged))).held.do
+    assert "new volume" not in fires(460, observe(store=stored(lost, damaged))).held.do

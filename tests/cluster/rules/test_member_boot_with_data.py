@@ -81,9 +81,9 @@ def test_340_a_dead_broker_keeps_no_label() -> None:
     fires(340, observe(DATA, store=committed()), act.Leave, act.StartBroker)
 
 
-def test_350_boots_unmarked_data() -> None:
-    """350: data without our marker is started as it is."""
-    fires(350, observe(UNMARKED), act.StartBroker)
+def test_340_boots_unmarked_data() -> None:
+    """340: data without our marker is started as it is."""
+    fires(340, observe(UNMARKED), act.StartBroker)
 
 
 @pytest.mark.parametrize("disk", [JOINING, FOUNDING], ids=["a join", "a founding"])

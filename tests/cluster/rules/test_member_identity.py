@@ -51,18 +51,18 @@ def test_230_watches_before_it_judges() -> None:
     fires(230, owned(owner_moves=1))
 
 
-def test_258_puts_foreign_data_aside_only_with_consent_and_once_its_name_is_free() -> None:
+def test_268_puts_foreign_data_aside_only_with_consent_and_once_its_name_is_free() -> None:
     mine = replace(DATA, marker=Marker(OTHER_ID, Stage.MEMBER, 1))
     members = member(B, {B, C}), member(C, {B, C})
     agreed = replace(operation(OperationKind.REPLACE, ready=True), consent=True)
     o = observe(mine, store=committed(*members, operation=agreed))
 
-    fires(258, o, act.SetAside)
-    fires(260, replace(o, handled=frozenset({"op-1"})))
-    fires(260, observe(mine, store=committed(operation=agreed)))
-    fires(260, observe(mine, store=committed(*members, operation=replace(agreed, consent=False))))
-    fires(260, observe(mine, store=committed(*members, operation=operation(OperationKind.REJOIN))))
-    fires(268, replace(o, disk=DATA), act.SetAside)
+    fires(268, o, act.ArchiveData)
+    fires(270, replace(o, handled=frozenset({"op-1"})))
+    fires(270, observe(mine, store=committed(operation=agreed)))
+    fires(270, observe(mine, store=committed(*members, operation=replace(agreed, consent=False))))
+    fires(270, observe(mine, store=committed(*members, operation=operation(OperationKind.REJOIN))))
+    fires(268, replace(o, disk=DATA), act.ArchiveData)
 
 
 def test_an_automatic_replacement_gives_up_no_data_that_it_finds() -> None:
@@ -74,15 +74,15 @@ def test_an_automatic_replacement_gives_up_no_data_that_it_finds() -> None:
     fires(340, observe(DATA, store=committed(operation=automatic)), act.Leave, act.StartBroker)
 
 
-def test_260_holds_a_foreign_volume() -> None:
-    """260: a confirmed member, or a majority of the disks, says another id: two clusters must never mix."""
+def test_270_holds_a_foreign_volume() -> None:
+    """270: a confirmed member, or a majority of the disks, says another id: two clusters must never mix."""
     mine = replace(DATA, marker=Marker(OTHER_ID, Stage.MEMBER, 1))
 
-    assert fires(260, observe(mine, store=committed())).held
+    assert fires(270, observe(mine, store=committed())).held
 
 
-def test_260_believes_disks_not_redis() -> None:
-    """260: another id in Redis alone keeps no data from starting (S3)."""
+def test_270_believes_disks_not_redis() -> None:
+    """270: another id in Redis alone keeps no data from starting (S3)."""
     fires(340, observe(DATA, store=stored(record=Record(OTHER_ID, 9, B))), act.StartBroker)
 
 
@@ -92,7 +92,7 @@ def test_268_puts_its_data_aside_for_a_person() -> None:
     members = member(B, without_me), member(C, without_me)
     o = observe(DATA, store=committed(*members, operation=operation(OperationKind.REJOIN, ready=True)))
 
-    fires(268, o, act.SetAside)
+    fires(268, o, act.ArchiveData)
     fires(270, observe(DATA, store=committed(*members, operation=operation(OperationKind.REJOIN))))
     fires(270, replace(o, handled=frozenset({"op-1"})))
 
@@ -102,7 +102,7 @@ def test_268_puts_its_data_aside_for_a_replacement_only_with_consent() -> None:
     automatic = replace(operation(OperationKind.REPLACE, ready=True), consent=False)
     o = observe(DATA, store=committed(*members, operation=replace(automatic, consent=True)))
 
-    fires(268, o, act.SetAside)
+    fires(268, o, act.ArchiveData)
     fires(270, replace(o, handled=frozenset({"op-1"})))
     fires(270, observe(DATA, store=committed(*members, operation=automatic)))
     fires(235, observe(DATA, store=committed(*members, operation=replace(automatic, consent=True, ready=False))))
@@ -120,7 +120,7 @@ def test_272_puts_the_old_name_aside_for_the_operator() -> None:
     asked = {"operation": operation(OperationKind.REJOIN, ready=True)}
     without_me = committed(member(B, {B, C}), member(C, {B, C}), **asked)
 
-    fires(272, observe(RENAMED, store=without_me), act.SetAside)
+    fires(272, observe(RENAMED, store=without_me), act.ArchiveData)
     fires(274, observe(RENAMED, store=without_me, handled=frozenset({"op-1"})))
     fires(274, observe(RENAMED, store=committed(**asked)))
 

@@ -53,10 +53,10 @@ def test_232_goes_on_with_an_old_disk() -> None:
     assert fires(232, o, act.RaiseGeneration, act.EndOperation).actions[0] == act.RaiseGeneration(91)
 
 
-def test_233_replaces_an_old_copy_like_a_lost_disk() -> None:
-    """233, 235, 240: a disk that went back in time takes every step of one that is gone (S4)."""
+def test_450_replaces_an_old_copy_like_a_lost_disk() -> None:
+    """450, 235, 240: a disk that went back in time takes every step of one that is gone (S4)."""
     fires(235, replaced(OLD, ready=False))
-    fires(233, replaced(OLD), act.StartBroker)
+    fires(450, replaced(OLD), act.StartBroker)
     for_the_operator = committed(member(B, findings=(f"{A} its disk was last on h",)), member(C), lease=LEASE_OF_B)
     assert fires(240, observe(OLD, store=committed())).held is None
     assert "replace rabbit@a" in str(fires(240, observe(OLD, store=for_the_operator)).held)
@@ -64,9 +64,9 @@ def test_233_replaces_an_old_copy_like_a_lost_disk() -> None:
     assert fires(240, observe(OLD, store=None)).held is None
 
 
-def test_233_joins_when_its_old_self_is_forgotten() -> None:
-    """233: nobody lists it, and the replacement is its own: it joins as a new member (S4)."""
-    fires(233, replaced(AMNESIC), act.StartBroker)
+def test_450_joins_when_its_old_self_is_forgotten() -> None:
+    """450: nobody lists it, and the replacement is its own: it joins as a new member (S4)."""
+    fires(450, replaced(AMNESIC), act.StartBroker)
     fires(450, replaced(BLANK), act.StartBroker)
 
 
@@ -92,19 +92,19 @@ def test_235_waits_until_it_is_forgotten(disk: Any) -> None:
     fires(235, observe(disk, store=store))
 
 
-def test_236_holds_when_another_one_took_its_place() -> None:
-    """236: forgotten, its data gone, and as many members as expected without it: one more would be too many."""
+def test_443_holds_when_another_one_took_its_place() -> None:
+    """443: forgotten, its data gone, and as many members as expected without it: one more would be too many."""
     others = {B, C, "rabbit@d"}
     full = committed(*(member(n, others) for n in others), members=frozenset(others))
 
-    assert "NO PLACE" in str(fires(236, observe(AMNESIC, store=full)).held)
+    assert "NO PLACE" in str(fires(443, observe(AMNESIC, store=full)).held)
 
 
-def test_229_a_forgotten_member_waits_while_its_join_could_cost_the_majority():
+def test_444_a_forgotten_member_waits_while_its_join_could_cost_the_majority():
     view = View(frozenset({B, C, "rabbit@d"}), frozenset({B, C}))
     store = committed(*(replace(member(node, view.members), view=view) for node in (B, C)), members=view.running)
 
-    assert "rabbit@d is down" in str(fires(229, observe(AMNESIC, store=store, policy=Policy(size=5))).held)
+    assert "rabbit@d is down" in str(fires(444, observe(AMNESIC, store=store, policy=Policy(size=5))).held)
 
     reports_blocker = replace(member(C, view.members, findings=(f"{A} waits for replicas",)), view=view)
     lists_it = member(C)
@@ -113,14 +113,14 @@ def test_229_a_forgotten_member_waits_while_its_join_could_cost_the_majority():
         fires(240, observe(AMNESIC, store=hindered, policy=Policy(size=5)))
 
 
-def test_237_joins_when_it_was_forgotten_before() -> None:
-    """237: a member without its data whom nobody lists any more requests its turn to join: there is nothing to lose."""
+def test_445_joins_when_it_was_forgotten_before() -> None:
+    """445: a member without its data whom nobody lists any more requests its turn to join: there is nothing to lose."""
     o = replaced(AMNESIC)
     assert o.store is not None
     o = replace(o, store=replace(o.store, operation=None))
 
-    fires(237, o, act.StartOperation)
-    fires(233, replace(o, store=replace(o.store, operation=operation(OperationKind.JOIN, ready=True))), act.StartBroker)
+    fires(445, o, act.StartOperation)
+    fires(450, replace(o, store=replace(o.store, operation=operation(OperationKind.JOIN, ready=True))), act.StartBroker)
 
 
 @pytest.mark.parametrize("disk", [BLANK, AMNESIC, OLD])

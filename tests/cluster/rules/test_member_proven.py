@@ -120,12 +120,12 @@ def test_607_starts_again_what_never_gets_to_its_peers() -> None:
     fires(610, observe(DATA, **asked, tables_check=TablesCheck(APART, NOW - 61.0), store=nobody_runs))
 
 
-def test_608_stops_a_forgotten_one_that_boots() -> None:
-    """608: a forgotten disk would wait for members that do not wait for it; their brokers say so themselves."""
+def test_606_stops_a_forgotten_one_that_boots() -> None:
+    """606: a forgotten disk would wait for members that do not wait for it; their brokers say so themselves."""
     booting = {"broker": broker(STARTING, Purpose.DATA)}
     without_me = View(frozenset({B, C}), frozenset({B, C}))
 
-    assert fires(608, unlisted(**booting, peer_views={B: without_me, C: without_me}), act.StopBroker).held
+    assert fires(606, unlisted(**booting, peer_views={B: without_me, C: without_me}), act.StopBroker).held
     for said in ({}, {B: TOGETHER, C: TOGETHER}, {B: without_me, C: TOGETHER}):
         fires(610, unlisted(**booting, peer_views=said))  # announced before it joined: Redis alone stops nobody (S3)
 
@@ -253,17 +253,17 @@ def test_640_is_a_member() -> None:
     fires(640, serving())
 
 
-def test_641_stops_a_stranger_whom_the_peers_do_not_know() -> None:
-    """641: another cluster's members, asked directly, do not list it."""
+def test_643_stops_a_stranger_whom_the_peers_do_not_know() -> None:
+    """643: another cluster's members, asked directly, do not list it."""
     theirs = {"cluster_id": OTHER_ID}
     store = committed(member(B, {B, C}, **theirs), member(C, {B, C}, **theirs))
 
-    fires(641, serving(**{**FORGOTTEN, "store": store}, disk=KNOWS_ALL), act.StopBroker)
+    fires(643, serving(**{**FORGOTTEN, "store": store}, disk=KNOWS_ALL), act.StopBroker)
 
 
-def test_642_tells_of_a_running_stranger() -> None:
-    """642: a broker of another cluster that runs is held with words and not touched."""
-    assert fires(642, strange(broker=broker(READY, Purpose.DATA), view=TOGETHER)).held
+def test_644_tells_of_a_running_stranger() -> None:
+    """644: a broker of another cluster that runs is held with words and not touched."""
+    assert fires(644, strange(broker=broker(READY, Purpose.DATA), view=TOGETHER)).held
 
 
 def test_643_stops_who_was_forgotten_while_paused() -> None:

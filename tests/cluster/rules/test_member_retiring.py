@@ -94,5 +94,5 @@ def test_what_a_member_that_retired_earlier_lists_keeps_nobody_out():
     def beside_d(store):
         return replace(store, announcements={**store.announcements, D: HELD_D})
 
-    fires(268, observe(RETIRED, store=beside_d(joinable(OperationKind.REJOIN))), act.SetAside)
+    fires(268, observe(RETIRED, store=beside_d(joinable(OperationKind.REJOIN))), act.ArchiveData)
     fires(445, observe(BLANK, store=beside_d(joinable(None))), act.StartOperation)

@@ -8,7 +8,7 @@ from rmqcluster.cluster.core import actions as act
 from rmqcluster.cluster.core import evidence as e
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, JoinMode, NameOwner, Observation, Purpose, Record, View
 from rmqcluster.cluster.rules.engine import check, decide, render
-from rmqcluster.cluster.rules.tables import MEMBER_RULES
+from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES, SUCCESSORS, render_tables
 from tests.cluster.rules.rule_checks import rows_tested
 from tests.support.builders.rule_builder import (
     ALONE,
@@ -131,3 +131,21 @@ def test_exhaustive_small_space() -> None:
                 assert o.broker.phase is STARTING, o
                 assert e.majority_cluster_id(o) != o.disk.cluster_id or e.unlisted_by(o), o
     assert {act.ClaimFounding, act.CommitFounding, act.WriteMarker, act.JoinByCommand, act.StopBroker} <= seen
+
+
+def test_a_retired_number_is_explained_and_never_used_again():
+    in_use = {rule.number for rule in (*MEMBER_RULES, *MONITOR_RULES)}
+    retired = [number for numbers in SUCCESSORS.values() for number in numbers]
+
+    assert SUCCESSORS.keys() <= in_use
+    assert in_use.isdisjoint(retired)
+    assert "465, 467: now 460" in render_tables()
+
+
+def test_the_supervisor_ticks_less_often_only_once_its_broker_has_booted():
+    decisions = [(o, decide(MEMBER_RULES, o)) for o in small_space()]
+    settled = [o for o, decision in decisions if decision.is_settled]
+
+    assert {o.broker.phase for o in settled} == {READY}
+    assert all(o.stop_asked_at is None for o in settled)
+    assert all(decision.is_settled for _, decision in decisions if decision.reason == "confirmed member")

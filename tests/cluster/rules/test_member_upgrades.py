@@ -66,7 +66,7 @@ def test_315_holds_for_its_own_disk_without_redis(disk):
     o = observe(replace(disk, flags=FLAGS["4.1"]), broker=V43, store=None)
 
     assert "UNSUPPORTED VERSION" in str(fires(315, o).held)
-    fires(340 if disk is DATA else 350, replace(o, broker=V42), act.StartBroker)
+    fires(340, replace(o, broker=V42), act.StartBroker)
 
 
 @pytest.mark.parametrize("disk", [DATA, JOINING])

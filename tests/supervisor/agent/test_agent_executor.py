@@ -125,9 +125,9 @@ def test_a_dropped_decision_is_logged():
 def test_data_is_put_aside_when_its_record_was_read_again(recorded: Operation | None) -> None:
     """S14: the first decision reads the record, the next one acts on it."""
     rig = Rig(100.0, recorded)
-    rig.decide(act.SetAside(REJOIN))
+    rig.decide(act.ArchiveData(REJOIN))
     assert rig.done == []
-    rig.decide(act.SetAside(REJOIN))
+    rig.decide(act.ArchiveData(REJOIN))
 
     assert rig.done == (["set aside"] if recorded == REJOIN else [])
 
