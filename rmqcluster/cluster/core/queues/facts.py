@@ -103,6 +103,12 @@ class QueueFacts:
     ids: frozenset[int] = frozenset()
     is_young: bool = False  # it was declared a moment ago, and may be deleted just as soon
     incomplete: frozenset[str] = frozenset()  # members whose replica has yet to finish a large copy
+    held_back: int = 0  # the dead letters and delayed retries that a quorum queue keeps from its consumers
+
+    @property
+    def length(self) -> int:
+        """The number of messages that count towards its `limit`."""
+        return self.messages + self.held_back
 
     @property
     def label(self) -> str:
@@ -440,7 +446,8 @@ class QueueHistory:
             down = queue.members & usable - queue.online
             stuck |= {node for node in down if lasts(LASTING_SECONDS, name, node, membership)}
             if queue.kind is QueueKind.STREAM:
-                starting = queue.online - queue.caught_up - {node for node, _ in queue.behind}
+                # One that its writer cannot reach is started again and again, and so is down in between.
+                starting = (queue.online | down) - queue.caught_up - {node for node, _ in queue.behind}
                 stuck |= {node for node in starting if lasts(STREAM_START_SECONDS, name, node, "starting")}
             stuck = {node for node in stuck if (*name, node) not in report.receiving}
             return replace(queue, stuck=frozenset(stuck), caught_up=queue.caught_up - stuck) if stuck else queue
