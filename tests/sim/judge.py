@@ -95,6 +95,7 @@ def missing(world: "World") -> str:
     """What the supervisors have yet to do by themselves; empty when all is whole, or the rest is the operator's."""
     if has_lost_majority(world):
         cluster = serving_cluster(world)
+        # A node that has not joined has no data to decide about. It may wait in any way, and has to join in the end.
         joined = {node for node in world.names if cluster.members.get(node) is not None}
         silent = joined - sound_members(world, cluster) - held(world)
         return "; ".join(f"most disks are lost, and {n} is not held: {_last_words(world, n)}" for n in sorted(silent))

@@ -136,8 +136,7 @@ class ActChecker:
         for node, other in sorted(self.world.processes.items()):
             if node == process.node or other.disk.db is None or now - other.started_at < FENCE_SECONDS:
                 continue
-            is_of_no_use = other.disk.db.is_unfit or other.disk.db.cluster is not process.disk.db.cluster
-            if is_of_no_use and other.broker.phase is BrokerPhase.DOWN:
+            if other.disk.db.is_unfit and other.broker.phase is BrokerPhase.DOWN:
                 continue
             silent_seconds = now - other.ended_at if other.dead else 0.0
             if silent_seconds < SILENT_SECONDS - FENCE_SECONDS:

@@ -176,7 +176,7 @@ def _set(world: World, scene: Scene) -> None:
 def _write_off(world: World, scene: Scene) -> None:
     """What has left no trace anywhere cannot be asked of the cluster."""
     cluster = judge.serving_cluster(world)
-    if not judge.sound_members(world, cluster):
+    if all(world.disks[node].db.old for node in judge.sound_members(world, cluster)):
         for queue in cluster.queues.values():
             queue.destroyed = True
     disks = world.disks.values()

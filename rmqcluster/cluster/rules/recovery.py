@@ -71,6 +71,11 @@ def unsettled(o: Observation) -> bool:
     return _step_is_due(o, 3)
 
 
+def files_checked(o: Observation) -> bool:
+    """Tell whether the files were checked since the broker last exited, so that any damage is known."""
+    return o.files is not None
+
+
 def lost(o: Observation) -> frozenset[str]:
     """Return the members that the operator has named as lost for good."""
     operation = evidence.operation_on_me(o, OperationKind.RECOVER)
@@ -171,8 +176,9 @@ RULES = section(recovering,
          "a member counts as lost after a minute of direct requests without an answer"),
     Rule(143, (unprepared, broker_up, not_busy), kill_to_recover,
          "the operator gave up the others: the broker restarts to continue alone"),
-    Rule(144, (unprepared, broker_down, not_busy), prepare_recovery, "the next boot must not wait for lost members"),
-    Rule(145, (unprepared,), wait_to_recover, "one long action at a time"),
+    Rule(144, (unprepared, broker_down, files_checked, not_busy), prepare_recovery,
+         "the next boot must not wait for lost members"),
+    Rule(145, (unprepared,), wait_to_recover, "one long action at a time, and the files are checked first"),
     Rule(146, (unreleased, broker_starting, not_busy), release_broker,
          "the broker waits for a majority that will never return"),
     Rule(148, (unsettled, broker_ready, not_busy), finish_recovery,

@@ -34,6 +34,7 @@ from tests.support.builders.rule_builder import (
     says,
     stored,
 )
+from tests.support.builders.unknowns import ignorance
 
 
 def test_105_goes_on_alone_once() -> None:
@@ -125,16 +126,30 @@ def test_148_settles_once_it_serves() -> None:
     assert done.actions[0].part == 3  # type: ignore[attr-defined]
 
 
-def test_141_refuses_for_a_disk_that_is_held():
+@pytest.mark.parametrize(
+    ("changes", "evidence"),
+    [
+        (
+            {"disk": replace(KNOWS_ALL, generation=5), "store": stored(operation=GIVEN_UP, generations={A: 90})},
+            ("disk.generation", f"store.generations.{A}"),
+        ),
+        ({"disk": replace(KNOWS_ALL, damage=Damage("a log is too short", "it is suspect"))}, ("disk.damage",)),
+    ],
+    ids=["an old copy", "damaged"],
+)
+def test_141_refuses_for_a_disk_that_is_held(changes, evidence):
     """Its record would keep the operator from accepting that disk.
 
-    `fires` does not apply: a disk without a generation has to stay recoverable, on the operator's word.
+    Only a lack of the evidence itself lets the recovery go on. That is the state of a sound disk after a loss of Redis.
     """
-    behind_redis = stored(operation=GIVEN_UP, generations={A: 90})
-    old_copy = recovering(DOWN, disk=replace(KNOWS_ALL, generation=5), store=behind_redis)
-    damaged = recovering(DOWN, disk=replace(KNOWS_ALL, damage=Damage("a log is too short", "it is suspect")))
+    o = recovering(DOWN, **changes)
 
-    for o in (old_copy, damaged):
-        (refusal,) = decide(MEMBER_RULES, o).actions
-        assert refusal.outcome == "refused"
-        assert "accepted first" in refusal.text
+    (refusal,) = decide(MEMBER_RULES, o).actions
+
+    assert refusal.outcome == "refused"
+    assert "accepted first" in refusal.text
+    assert [case for case in ignorance(MEMBER_RULES, o) if not any(name in case for name in evidence)] == []
+
+
+def test_145_prepares_no_boot_before_the_files_are_checked():
+    fires(145, recovering(DOWN, files=None))
