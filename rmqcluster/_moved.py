@@ -1,13 +1,16 @@
 """Keeps the import paths of earlier releases working, for `import` and for `python -m`.
 
 `rmqcluster/__init__.py` calls `install`, which adds an import hook that redirects each old path to the present one.
+Another hook gives modules the names that have moved to `_retired`.
 """
 
 import sys
-from collections.abc import Callable
+from collections.abc import Sequence
+from functools import partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import CodeType, ModuleType
+from typing import Any
 
 # Maps old paths to present ones, both below `rmqcluster`. A path is translated part by part, so a package's entry
 # also covers the modules in it: `core.model` becomes `cluster.core.model`. A module that has left a moved package
@@ -75,6 +78,34 @@ MOVED = {
 }
 PATHS = {f"rmqcluster.{old}": f"rmqcluster.{new}" for old, new in MOVED.items()}
 
+# For each file of `_retired`, the modules that released its names, by their present paths.
+RETIRED = {
+    "base": ("base.commands", "base.config.public_certificate", "base.steps"),
+    "broker": ("broker.conf.haproxy", "broker.replicas.needs"),
+    "client": ("client.letters",),
+    "cluster": ("cluster.core.actions", "cluster.core.upkeep", "cluster.status.notices", "cluster.workload.gaps"),
+    "deploy": ("deploy.swarm.project.directory", "deploy.swarm.project.wanted"),
+    "operate": (
+        "operate.broker_restart",
+        "operate.conversion.planning",
+        "operate.status_sources",
+        "operate.transfer.returning",
+    ),
+    "rules": (
+        "cluster.rules.blank_disk",
+        "cluster.rules.damage",
+        "cluster.rules.identity",
+        "cluster.rules.lost_disks",
+        "cluster.rules.monitor_joins",
+        "cluster.rules.monitor_operations",
+        "cluster.rules.proven",
+    ),
+    "supervisor": ("supervisor.api.postgres",),
+}
+RETIRED_PATHS = {
+    f"rmqcluster.{module}": f"rmqcluster._retired.{file}" for file, modules in RETIRED.items() for module in modules
+}
+
 
 def present_name(name: str) -> str:
     """Return the present form of a dotted path. A path that has not moved is returned unchanged."""
@@ -82,17 +113,6 @@ def present_name(name: str) -> str:
     for part in parts:
         path = PATHS.get(f"{path}.{part}", f"{path}.{part}")
     return path
-
-
-def names_of(path: str) -> Callable[[str], object]:
-    """Return a `__getattr__` for a module whose released names have moved to the module `path`."""
-
-    def look_up(name: str) -> object:
-        if name.startswith("_"):  # Every import asks for `__path__`.
-            raise AttributeError(name)
-        return getattr(import_module(path), name)
-
-    return look_up
 
 
 class Redirector:
@@ -123,9 +143,43 @@ class Redirector:
         return code
 
 
+class RetiredNamesFinder:
+    """The import finder for the modules that have retired names."""
+
+    def find_spec(self, name: str, path: Sequence[str] | None = None, _target: object = None) -> ModuleSpec | None:
+        spec = PathFinder.find_spec(name, path) if name in RETIRED_PATHS else None
+        if spec is not None:
+            spec.loader = RetiredNamesLoader(spec.loader)  # type: ignore[assignment]
+        return spec
+
+
+class RetiredNamesLoader:
+    """Wraps a module's usual loader, and gives the module a `__getattr__` that finds its retired names."""
+
+    def __init__(self, loader: Any) -> None:
+        self._loader = loader
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        module.__loader__ = self._loader
+        module.__spec__.loader = self._loader  # type: ignore[union-attr]
+        self._loader.exec_module(module)
+        vars(module)["__getattr__"] = partial(_retired_name, module.__name__)
+
+
 def install() -> None:
-    """Put the finder before all others, so that stale files of an earlier installation are not imported instead."""
-    sys.meta_path.insert(0, Redirector())
+    """Put the finders before all others, so that stale files of an earlier installation are not imported instead."""
+    sys.meta_path[:0] = [Redirector(), RetiredNamesFinder()]
+
+
+def _retired_name(path: str, name: str) -> object:
+    """Return what the module `path` once offered under this name. Raises AttributeError."""
+    is_private = name.startswith("_")  # Every import asks for `__path__`, which must not load `_retired`.
+    if is_private or not hasattr(retired := import_module(RETIRED_PATHS[path]), name):
+        raise AttributeError(f"module {path!r} has no attribute {name!r}")
+    return getattr(retired, name)
 
 
 def _present_spec(name: str) -> ModuleSpec | None:

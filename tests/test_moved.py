@@ -124,6 +124,41 @@ def test_the_programs_that_are_run_in_a_stacks_images_exist_before_the_move(tmp_
     assert [name for name in programs if not (release / f"{name.replace('.', '/')}.py").is_file()] == []
 
 
+def top_level_names(file):
+    body = ast.parse(file.read_text()).body
+    targets = [target for node in body if isinstance(node, ast.Assign) for target in node.targets]
+    return {*public_definitions(file), *(target.id for target in targets if isinstance(target, ast.Name))}
+
+
+@pytest.mark.ci
+def test_each_retired_name_is_imported_from_the_module_that_released_it(tmp_path):
+    files = module_files(releases.unpack(releases.PREVIOUS, tmp_path))
+    reached = set()
+    for path, retired_path in _moved.RETIRED_PATHS.items():
+        module = import_module(path)
+        for name in top_level_names(files[path]) - vars(module).keys():
+            if not name.startswith("_"):
+                assert getattr(module, name) is getattr(import_module(retired_path), name)
+                reached.add(name)
+
+    retired_files = (releases.ROOT / "rmqcluster/_retired").glob("*.py")
+    assert set().union(*map(top_level_names, retired_files)) - reached == set()
+
+
+def test_retired_names_are_loaded_only_when_one_is_asked_for():
+    program = f"import sys, {', '.join(_moved.RETIRED_PATHS)}; print(*sys.modules)"
+
+    assert "rmqcluster._retired" not in python("-c", program).split()
+    assert python("-c", "from rmqcluster.core.actions import SetAside; print(SetAside.__name__)").split() == [
+        "ArchiveData"
+    ]
+
+
+def test_an_unknown_name_is_reported_for_the_module_that_was_asked():
+    with pytest.raises(AttributeError, match=r"'rmqcluster\.base\.steps' has no attribute 'nothing'"):
+        _ = import_module("rmqcluster.base.steps").nothing
+
+
 def test_both_paths_give_the_same_module():
     for old, new in _moved.PATHS.items():
         package, _, name = old.rpartition(".")

@@ -219,8 +219,6 @@ CONVERT_ALL = Command("convert --all")
 MIGRATE = Command("migrate")
 PROVISION = Command("provision")
 REMOVE_LEFTOVERS = Command("provision --remove-leftovers")
-HOW_TO_RESTART = "(run there: rabbitmqctl stop)"  # kept for importers; advice uses `orderly_restart`
-TOOLS = "rabbitmqctl|rabbitmq-[a-z]+|docker"  # kept for importers
 
 
 def rabbitmqctl(node: str, arguments: str) -> ToolCommand:

@@ -42,11 +42,6 @@ def steps(*actions: str) -> Advice:
     return Advice(*parts)
 
 
-def as_prose(names: str) -> str:
-    """Return users' names unchanged, since advice needs no escaping. Kept for importers."""
-    return names
-
-
 def split_steps(advice: Iterable[str]) -> list[Step]:
     """Split each piece of advice into its steps, and each step into prose and commands."""
     pieces = (piece if isinstance(piece, Advice) else Advice(piece) for piece in advice)

@@ -84,12 +84,6 @@ def decode_message(properties: pika.BasicProperties, body: bytes) -> Letter:
     return Letter(properties.type, Peer(instance, name, properties.user_id), sequence, content)
 
 
-# Earlier releases offered these functions under the following names.
-written = encode_body
-sealed = build_properties
-opened = decode_message
-
-
 class FairQueue(Generic[T]):
     """A thread-safe queue that serves its senders in turn, so that one sender cannot crowd out the others.
 

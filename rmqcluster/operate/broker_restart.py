@@ -27,7 +27,6 @@ from rmqcluster.operate.operation_progress import operator
 from rmqcluster.operate.session import Session
 
 Evaluate = Callable[[str, str, float], Any]  # takes a node, an Erlang expression and a timeout in seconds
-COMMAND = OperationKind.RESTART_BROKER.value
 ANSWER_SECONDS = 20.0
 HALT = json_answer(f"element(1, {HALT_SOON})")
 

@@ -47,7 +47,6 @@ ANSWER_SECONDS = 2.0
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 ADDRESSES_MAX = 16  # how many supervisors or brokers are asked at once; no further round begins after this many
 T = TypeVar("T")
-SCHEDULER_SECONDS = ANSWER_SECONDS  # an alias that earlier releases offered
 Trouble = tuple[str, str]  # why Redis cannot be used, and the fix
 
 
@@ -83,14 +82,6 @@ def read_status(
         sources = replace(sources, store_fix=Advice("start it: ", DEMO, written_for=sources.operator_shell))
     sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)
     return summarise(replace(sources, swarm_error=swarm_error, proxies=proxies, start_commands=session.start_commands))
-
-
-def tasks_lost_at(scheduler: tuple[str, int] | None) -> str:
-    """Return when PostgreSQL was found to have started empty, or "" if no such loss is known.
-
-    A scheduler is asked, because a member has no password for PostgreSQL.
-    """
-    return read_task_health(scheduler, {}).lost_at
 
 
 def read_tasks(session: Session) -> TaskHealth:

@@ -54,15 +54,6 @@ def served_names(tls: TlsSettings, own_host: str) -> tuple[str, ...]:
     return names
 
 
-def expiry(tls: TlsSettings) -> int | None:
-    """Return the earliest expiry in the public certificate's chain, in seconds since the epoch.
-
-    Returns None if there is no public certificate, or if it cannot be read.
-    """
-    expiry_times = certificates.expiry(TlsSettings(cert=tls.public_cert))
-    return min((time for time in expiry_times if time is not None), default=None)
-
-
 def choosing_context(tls: TlsSettings, own_host: str) -> ssl.SSLContext:
     """Return a TLS context with which our own servers choose their certificate as the broker does. Raises OSError."""
     context = server_context(tls)

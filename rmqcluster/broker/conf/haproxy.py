@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from rmqcluster.base.config.settings import TlsMode
-from rmqcluster.broker.conf.operator_conf import ConfSetting, find
+from rmqcluster.broker.conf.operator_conf import ConfSetting
 from rmqcluster.broker.conf.plugin_listeners import MQTT, STOMP
 from rmqcluster.cluster.core.admission import AGENT_REQUEST, DROPPED_STATUS, WITNESS_PATH
 
@@ -23,7 +23,6 @@ PLUGINS = (MQTT, STOMP)  # the protocols that the proxy carries besides AMQP
 AMQP = "amqp"
 CONTROL_SOCKET = "/run/haproxy.sock"
 CHECK_MILLISECONDS = 800  # between two probes of a broker
-ERLANG_TICK_SECONDS = 60  # Erlang's default for net_ticktime
 # The listeners that each protocol has by default in each mode: False is the plain one, and True the one with TLS.
 IS_TLS = {TlsMode.OFF: (False,), TlsMode.BOTH: (False, True), TlsMode.ONLY: (True,)}
 DOCKER_NAME_SERVER = "127.0.0.11"
@@ -187,16 +186,6 @@ class ProxySetup:
     peer_timeout_seconds: float = 0.0  # has no effect: the brokers decide when a member is dropped
     is_host_service: bool = False  # True on a plain host, where systemd may be asked to reload HAProxy
     account: ProxyAccount | None = None  # by default HAProxy keeps running as the user that started it
-
-
-def tolerated_seconds(peer_timeout_seconds: float, given: Sequence[ConfSetting]) -> float:
-    """Return how long the brokers wait for a silent host. `given` are the settings in the operator's rabbitmq.conf.
-
-    Only programs that were written for earlier releases call this.
-    """
-    ticktime = find(given, "net_ticktime")
-    tick_seconds = int(ticktime.value) if ticktime and ticktime.value.isdecimal() else ERLANG_TICK_SECONDS
-    return peer_timeout_seconds or tick_seconds
 
 
 def listener_name(protocol: str, *, is_tls: bool) -> str:

@@ -57,8 +57,3 @@ class NeedsReader:
 
 def _labels_by_node(labels: dict[str, str]) -> tuple[tuple[str, str], ...]:
     return tuple((node, printable(label, LABEL_CHARACTERS)) for node, label in sorted(labels.items()))
-
-
-def read_needs(read_json: Callable[[str], Any]) -> Needs:
-    """Return a single reading, which shows only the clients that are attached to a queue. Raises CommandFailed."""
-    return NeedsReader(read_json).read()

@@ -362,9 +362,6 @@ class ArchiveData:
     operation: Operation
 
 
-SetAside = ArchiveData  # its released name
-
-
 @dataclass(frozen=True, slots=True)
 class Report:
     """Write an event about a member that has no heartbeat although its broker may be running.

@@ -11,7 +11,7 @@ from rmqcluster.base.text import listed as listed  # earlier releases have it he
 from rmqcluster.cluster.core import evidence, generations, limping
 from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
-from rmqcluster.cluster.core.operations import COMMAND_SECONDS, KINDS, Operation, OperationKind
+from rmqcluster.cluster.core.operations import KINDS, Operation, OperationKind
 from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.queues import growth
 from rmqcluster.cluster.core.remarks import Blocker, BlockerKind
@@ -79,11 +79,6 @@ def failed_lately(o: Observation, longest_seconds: float = FAILED_SECONDS_MAX) -
 def failed_just_now(o: Observation) -> bool:
     """Tell whether a long action failed within the shortest pause. An operator's request waits no longer than that."""
     return o.act_failed_at is not None and not o.waited(o.act_failed_at, FAILED_SECONDS)
-
-
-def growth_may_go_on(o: Observation) -> bool:
-    """Tell whether this member's command that adds a joiner's replicas has timed out, and may still be running."""
-    return o.growth_timed_out_at is not None and not o.waited(o.growth_timed_out_at, COMMAND_SECONDS)
 
 
 def is_converting(o: Observation) -> bool:

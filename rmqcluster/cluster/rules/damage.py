@@ -21,7 +21,6 @@ from rmqcluster.cluster.rules.shared import broker_down, foreign, forgotten, has
 
 FAILED_BOOTS = 2  # One failed boot is no evidence, because RabbitMQ repairs some files during a boot that fails.
 CHECK_SECONDS = 600.0  # the member is held if the check of its files takes longer
-MANUAL = damage_advice.MANUAL  # kept because earlier releases offered this name here
 
 
 def diagnose(o: Observation) -> Damage | None:

@@ -7,9 +7,6 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from typing import TYPE_CHECKING
-
-from rmqcluster._moved import names_of
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence
@@ -33,9 +30,6 @@ from rmqcluster.cluster.rules.shared import (
     under_way,
 )
 from rmqcluster.errors import ExitCode
-
-if not TYPE_CHECKING:
-    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 
 def owner_alive(o: Observation) -> bool:

@@ -8,9 +8,7 @@ all files, and the matching row with the lowest number decides.
 """
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
-from rmqcluster._moved import names_of
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence, generations
@@ -35,9 +33,6 @@ from rmqcluster.cluster.rules.shared import (
     wait_for_operation,
     was_a_member,
 )
-
-if not TYPE_CHECKING:
-    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 STRANGER_BOOTS = 3  # after so many exits, a joiner's data is taken not to belong to the cluster that lists its name
 

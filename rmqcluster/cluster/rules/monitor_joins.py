@@ -4,9 +4,6 @@ They apply to a rejoin and a replacement too, and their rules are in the table o
 `ready` once its subject is admitted and may boot. Its `grower` is the member whose command may be adding replicas.
 """
 
-from typing import TYPE_CHECKING
-
-from rmqcluster._moved import names_of
 from rmqcluster.cluster.core import evidence, repairs, upkeep
 from rmqcluster.cluster.core.actions import (
     EndOperation,
@@ -21,9 +18,6 @@ from rmqcluster.cluster.rules.shared import (
     replicas_missing,
     under_way,
 )
-
-if not TYPE_CHECKING:
-    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 
 def joiner_to_admit(o: Observation) -> bool:

@@ -9,9 +9,6 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from typing import TYPE_CHECKING
-
-from rmqcluster._moved import names_of
 from rmqcluster.cluster.core import evidence, limping, renewal, upkeep
 from rmqcluster.cluster.core.actions import (
     EndOperation,
@@ -50,9 +47,6 @@ from rmqcluster.cluster.rules.shared import (
     store,
     under_way,
 )
-
-if not TYPE_CHECKING:
-    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 UNFINISHED_SECONDS = 10.0  # between inspections while a conversion is unfinished
 # How many roll calls in a row are waited for. Anybody who can write to Redis could start one after another.

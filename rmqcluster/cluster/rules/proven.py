@@ -9,9 +9,6 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from typing import TYPE_CHECKING
-
-from rmqcluster._moved import names_of
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import EndOperation, KillBroker, LoadTables, RaiseEpoch, StopBroker, WriteMarker
 from rmqcluster.cluster.core.mnesia import APART, STANDING, have_waited, missed_with_joiners, patience_seconds
@@ -39,9 +36,6 @@ from rmqcluster.cluster.rules.shared import (
     unmarked,
     unregister,
 )
-
-if not TYPE_CHECKING:
-    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 APART_SECONDS = 60.0  # how long a booting broker may need to reach the metadata of peers that run
 

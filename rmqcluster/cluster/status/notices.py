@@ -8,12 +8,9 @@ from collections.abc import Iterator
 
 from rmqcluster.base.commands import ADOPT, FINALIZE, Advice, Command
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core import certificates
 from rmqcluster.cluster.core.differences import VERSIONS_DIFFER, by_node, differences
 from rmqcluster.cluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
-from rmqcluster.cluster.core.risks import RiskKind
 from rmqcluster.cluster.core.versions import KHEPRI, turned_off
-from rmqcluster.cluster.status import risks
 from rmqcluster.cluster.status.format import in_full, names, shown
 from rmqcluster.cluster.status.picture import Note, Picture
 
@@ -97,9 +94,3 @@ def pending(picture: Picture) -> Iterator[Note]:
         yield Note(f"not converted yet: {names(unconverted)}", harmless=True, essential=True)
     reason = "ADOPTION PENDING: rmqcluster did not found this cluster, and changes no account, queue or replica"
     yield Note(reason, do=advice, harmless=True, essential=True)
-
-
-# Earlier releases offered these names here.
-expiring = risks.notes
-WARNING_DAYS = certificates.WARNING_DAYS[RiskKind.CERTIFICATE]
-PUBLIC_WARNING_DAYS = certificates.WARNING_DAYS[RiskKind.PUBLIC_CERTIFICATE]

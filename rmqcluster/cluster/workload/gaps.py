@@ -10,7 +10,6 @@ from rmqcluster.cluster.core.workload.sample import MemberSample, QueueSample
 from rmqcluster.cluster.workload import refused, words
 from rmqcluster.cluster.workload.check import Check
 
-K = WarningKind  # an alias that earlier releases offered
 # The kinds of warning that depend on the state of queues, on rates, and on a member's own figures.
 _OF_QUEUES = (WarningKind.UNACKNOWLEDGED, WarningKind.REDELIVERY, WarningKind.BACKLOG, WarningKind.DEAD_LETTERS)
 _OF_RATES = (WarningKind.DROPPED, WarningKind.REDELIVERY, WarningKind.CONNECTIONS)

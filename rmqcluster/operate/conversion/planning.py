@@ -4,7 +4,7 @@ It reads the facts from a broker with this machine's RabbitMQ tools, lets `plann
 finds about disconnecting the clients.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from rmqcluster.base.text import printable
@@ -37,28 +37,11 @@ class Selection:
     unset_arguments: Collection[str] = ()
 
 
-def plan_conversion(
-    session: Session,
-    wanted: Iterable[WantedQueue] = (),
-    all_in: Collection[str] = (),
-    make_default: Collection[str] = (),
-) -> ConversionPlan:
-    """Read the cluster, and return the plan. The arguments are those of `planner.decide`.
-
-    Refusals are part of the plan. Raises BrokerUnavailable, StoreUnavailable, CommandFailed or ConfigurationError.
-    """
-    queues = tuple(wanted)
-    vhosts = {*all_in, *make_default, *(queue.vhost for queue in queues)}
-    if not vhosts:
-        return ConversionPlan()
-    return survey.surveyed(session, decide(read_facts(session, vhosts), queues, all_in, make_default))
-
-
 def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
     """Return the plan for the operator's selection, with caveats about contradicting rows in the definitions file.
 
-    Raises WrongArgument if a vhost, queue or argument in the selection is unknown or ambiguous, and otherwise raises as
-    `plan_conversion` does.
+    Raises WrongArgument if a vhost, queue or argument in the selection is unknown or ambiguous. It may also raise
+    BrokerUnavailable, StoreUnavailable, CommandFailed or ConfigurationError. Refusals are part of the plan.
     """
     facts = read_facts(session, None if selection.vhost is None else [selection.vhost])
     if facts.is_too_old:
@@ -80,14 +63,6 @@ def _defined_queues(session: Session) -> Sequence[Row]:
         return (load(session.settings.paths.definitions, session.settings.vhost) or {}).get("queues", [])
     except ConfigurationError:
         return []
-
-
-def wanted_queue(facts: ConversionFacts, selection: Selection, name: str) -> WantedQueue:
-    """Find the queue of this name in the facts, and apply the selection's changes to its arguments.
-
-    Raises WrongArgument unless exactly one queue has that name, or if an argument to unset looks like a typo.
-    """
-    return _wanted(_by_name(facts).get(name, {}), selection, name)
 
 
 def _by_name(facts: ConversionFacts) -> Mapping[str, Mapping[str, Row]]:

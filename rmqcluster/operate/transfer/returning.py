@@ -83,10 +83,6 @@ def return_exchange(queue: str, original: str) -> str:
     return f"{stem}.{'default-' if origin == '' else ''}return-{_digest(queue)}"
 
 
-def is_return_exchange(name: str) -> bool:
-    return _RETURN_NAME.fullmatch(name) is not None
-
-
 def exchange_changes(
     queue: str, originals: Iterable[str], permissions: Iterable[Mapping[str, Any]]
 ) -> list[ExchangeChange]:

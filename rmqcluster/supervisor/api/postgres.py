@@ -13,7 +13,6 @@ USER = b"user\0rmqcluster\0\0"
 STARTUP = struct.pack("!ii", 8 + len(USER), 3 << 16) + USER  # the message's length, protocol version 3.0, and the user
 NOT_NOW = b"C57P03\0"  # the error code cannot_connect_now: the server is starting, recovering or stopping
 DEADLINE_SECONDS = 2.0
-WELL = (HEALTHY, NOT_CONFIGURED)  # the results that are no fault
 
 
 def postgres_word(environ: Mapping[str, str]) -> str:

@@ -6,8 +6,7 @@ Both come from the `assets` of the installed package. The module also generates 
 import os
 import shutil
 import sys
-from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -78,23 +77,6 @@ def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
     The example is run with Compose. It has listeners for MQTT and STOMP, whether or not their plugins are enabled.
     """
     return configuration(usual_proxy(size, tls, [f"rabbitmq_{plugin.name}" for plugin in PLUGINS]))
-
-
-def haproxy_outside_swarm(servers: Mapping[str, str], tls: TlsStage, bind: str = "") -> str:
-    """Return a haproxy.cfg for members at the given addresses. It is kept for programs written for earlier releases.
-
-    `servers` has a text `HOST:PORT check port PORT` for each member, by its name.
-    """
-    usual = usual_proxy(1, tls)
-    members = []
-    ports = {}
-    for name, server_line in servers.items():
-        address, *_, http_port = server_line.split()
-        host, _, port = address.rpartition(":")
-        members.append(replace(usual.members[0], name=name, host=host, http_port=int(http_port)))
-        ports[name] = int(port)
-    listener = replace(usual.listeners[-1], member_ports=ports)
-    return configuration(replace(usual, members=members, listeners=[listener], uses_docker_dns=False, bind=bind))
 
 
 def build(directory: Path, dotenv: Path) -> int:

@@ -73,8 +73,6 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
 # A variable that only looks like a secret is not hidden if its value has fewer characters, as in USE_TOKEN=1:
 # such a value occurs in too much other text.
 SECRET_MIN = 6
-# unused here, but an earlier release offered this name
-STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Conditions and outcomes that no rule uses any more. They stay importable from the modules that released them.
+"""The retired names of `cluster.rules`: conditions and outcomes that no rule uses any more.
 
 `tables.SUCCESSORS` says which rule has taken the place of each retired one.
 """
@@ -10,6 +10,7 @@ from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.cluster.core.operations import KINDS, By, OperationKind, is_automatic
 from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.core.renewal import HANG_SECONDS, REQUEST_SECONDS
+from rmqcluster.cluster.rules import damage_advice
 from rmqcluster.cluster.rules.engine import Outcome
 from rmqcluster.cluster.rules.identity import archive_data, volume_of_another_node
 from rmqcluster.cluster.rules.lost_disks import blank_under_known_name, data_lost, founded_under_known_name
@@ -27,6 +28,7 @@ from rmqcluster.cluster.rules.shared import (
 
 UNCLAIMED_SECONDS = REQUEST_SECONDS
 WITHOUT_DATA = (DiskKind.BLANK, DiskKind.AMNESIC, DiskKind.UNCOMMITTED)
+MANUAL = damage_advice.MANUAL
 set_aside = archive_data
 
 
