@@ -50,6 +50,7 @@ def follow(world: World, by_hand: Steps | None = None, decline: tuple[str, ...] 
     deadline = world.kernel.now + STEP_SECONDS
     step = None
     earlier = list(world.state.events)
+    unadvised = world.state.operation.id if world.state.operation else None  # it was asked for before any advice
     since = world.kernel.now
     while (shown := status(world)).verdict is not Verdict.HEALTHY or shown.operation:
         assert world.kernel.now < deadline, f"the advice leads nowhere after {taken}:\n{status_text(shown)}"
@@ -67,7 +68,8 @@ def follow(world: World, by_hand: Steps | None = None, decline: tuple[str, ...] 
                 taken.append(step)
                 deadline = world.kernel.now + STEP_SECONDS
         world.kernel.run_until(world.kernel.now + READS_SECONDS)
-        refused = [event.text for event in world.state.events if event.kind == "refused" and event not in earlier]
+        refusals = [event for event in world.state.events if event.kind == "refused" and event not in earlier]
+        refused = [event.text for event in refusals if event.operation != unadvised]
         assert not refused, f"after {taken}: {refused}"
     return taken
 

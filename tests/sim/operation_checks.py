@@ -136,7 +136,9 @@ class ActChecker:
         for node, other in sorted(self.world.processes.items()):
             if node == process.node or other.disk.db is None or now - other.started_at < FENCE_SECONDS:
                 continue
-            if other.disk.db.is_unfit and other.broker.phase is BrokerPhase.DOWN:
+            # A joiner that has booted alone has a cluster of its own, which no client has used.
+            has_strayed = other.disk.db.cluster is not process.disk.db.cluster and not other.disk.db.cluster.served
+            if (other.disk.db.is_unfit or has_strayed) and other.broker.phase is BrokerPhase.DOWN:
                 continue
             silent_seconds = now - other.ended_at if other.dead else 0.0
             if silent_seconds < SILENT_SECONDS - FENCE_SECONDS:

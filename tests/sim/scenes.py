@@ -187,6 +187,9 @@ def _write_off(world: World, scene: Scene) -> None:
             disk.db.old = False
     if scene.redis == "emptied" and not any(disk.is_of_value for disk in disks):
         world.give_up_cluster()
+        if world.running():  # Only these supervisors remember the cluster, and they wait for it until they exit.
+            world.heal()
+            run(world, world.policy.master_wait_seconds)
 
 
 def _begin(world: World, kind: str) -> None:
