@@ -83,7 +83,14 @@ RETIRED = {
     "base": ("base.commands", "base.config.public_certificate", "base.steps"),
     "broker": ("broker.conf.haproxy", "broker.replicas.needs"),
     "client": ("client.letters",),
-    "cluster": ("cluster.core.actions", "cluster.core.upkeep", "cluster.status.notices", "cluster.workload.gaps"),
+    "cluster": (
+        "cluster.core.actions",
+        "cluster.core.queues.room",
+        "cluster.core.upkeep",
+        "cluster.status.notices",
+        "cluster.workload.gaps",
+        "cluster.workload.words",
+    ),
     "deploy": ("deploy.swarm.project.directory", "deploy.swarm.project.wanted"),
     "operate": (
         "operate.broker_restart",

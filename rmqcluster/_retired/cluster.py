@@ -1,5 +1,6 @@
 """The retired names of `cluster`, other than those of its rules."""
 
+from rmqcluster.base import amounts
 from rmqcluster.cluster.core import certificates
 from rmqcluster.cluster.core.actions import ArchiveData
 from rmqcluster.cluster.core.model import Observation
@@ -10,6 +11,8 @@ from rmqcluster.cluster.status import risks
 
 SetAside = ArchiveData
 K = WarningKind
+UNITS = amounts.UNITS
+many = amounts.quantity
 expiring = risks.notes
 WARNING_DAYS = certificates.WARNING_DAYS[RiskKind.CERTIFICATE]
 PUBLIC_WARNING_DAYS = certificates.WARNING_DAYS[RiskKind.PUBLIC_CERTIFICATE]

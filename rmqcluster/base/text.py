@@ -3,6 +3,8 @@
 import re
 from collections.abc import Callable
 
+from rmqcluster.base.amounts import and_more
+
 Say = Callable[[str], None]  # a function that shows a line to the operator
 TEXT_LIMIT = 2000  # characters
 NAME_LIMIT = 200  # characters of a node name
@@ -31,8 +33,7 @@ def quoted(output: str, lines: int) -> str:
 
 def listed(names: tuple[str, ...], limit: int = 4) -> str:
     """Join the first `limit` names, and say how many more there are, as in "a, b, c, d and 2 more"."""
-    rest = f" and {len(names) - limit} more" if len(names) > limit else ""
-    return ", ".join(names[:limit]) + rest
+    return ", ".join(names[:limit]) + and_more(len(names) - limit)
 
 
 def is_node_name(text: object) -> bool:

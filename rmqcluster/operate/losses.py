@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from rmqcluster.base.amounts import plural
 from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.broker.replicas.recovery import UNLISTED_REPLICAS, queue_labels
 from rmqcluster.cluster.control import members
@@ -209,7 +210,7 @@ def _notes(view: StoreView, gone: frozenset[str]) -> list[str]:
     if holder is None:
         return []
     counts = (
-        f"the queues with their only copy on {member.node} held {member.messages} message{'s' * (member.messages != 1)}"
+        f"the queues with their only copy on {member.node} held {member.messages} {plural(member.messages, 'message')}"
         for member in (holder.single_copies.by_member if holder.single_copies is not None else ())
         if member.node in gone and member.messages
     )

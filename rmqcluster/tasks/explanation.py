@@ -6,6 +6,7 @@ The functions that return `Steps` are generators: they yield SQL statements and 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from rmqcluster.base.amounts import and_more
 from rmqcluster.base.commands import Command
 from rmqcluster.tasks.deadlocks import describe
 from rmqcluster.tasks.definition import Definition
@@ -61,7 +62,7 @@ def _explain_state(row: Any) -> Steps[str]:
     is_in_deadlock = is_kept_out or any(waiter.id == row.id.hex for waiter in stuck)
     deadlock = f"deadlock: {describe(stuck)}" if is_in_deadlock else ""
     if row.state == State.RUNNING and not deadlock and (awaited := (yield from waits.awaited_by(row.id.hex))):
-        others = f" and {len(awaited) - 1} more" if len(awaited) > 1 else ""
+        others = and_more(len(awaited) - 1)
         return (
             f"running since {last_change.at:%H:%M:%S}: it holds its slot, and waits for the task {awaited[0]}{others}"
         )

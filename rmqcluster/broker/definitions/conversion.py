@@ -8,6 +8,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
+from rmqcluster.base.amounts import mebibytes, quantity
 from rmqcluster.base.text import printable
 
 Row = Mapping[str, Any]  # an entry of a definitions file, or a part of one
@@ -224,8 +225,8 @@ def _queue_line(queue: QueueConversion) -> str:
     changes = [f"{queue.old_type} -> {new[TYPE]}" if new[TYPE] != queue.old_type else f"stays {queue.old_type}"]
     changes += [f"set {key}={as_text(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
     changes += [f"remove {key}" for key in old if key not in new]
-    backlog = f"{queue.messages:,} message{'' if queue.messages == 1 else 's'}"
-    return f"{queue.vhost} {queue.name}: {', '.join(changes)} ({backlog}, {queue.bytes / 2**20:,.1f} MiB)"
+    backlog = quantity(queue.messages, "message")
+    return f"{queue.vhost} {queue.name}: {', '.join(changes)} ({backlog}, {mebibytes(queue.bytes, 1)})"
 
 
 def _policy_line(row: Row) -> str:

@@ -22,6 +22,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.children import Children
 from rmqcluster.base.process.programs import Completed
@@ -282,7 +283,7 @@ class Ctl:
         descriptions += [f"virtual host {name}" for name in sorted({*answer["vhosts"]} - {FOUNDING_VHOST})]
         queue_count: int = answer["queues"]
         if queue_count:
-            descriptions.append(f"{queue_count} queue{'s' * (queue_count > 1)}")
+            descriptions.append(quantity(queue_count, "queue"))
         return tuple(descriptions)
 
     def join(self, target: str) -> None:

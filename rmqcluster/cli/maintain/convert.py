@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 import click
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import CONVERT
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
@@ -176,5 +177,5 @@ def _result(plan: ConversionPlan, results: Sequence[ConversionResult]) -> Printo
 def _summary(result: ConversionResult) -> str:
     count = len(result.queues)
     messages = sum(queue.messages for queue in result.queues)
-    moved = f"{count} queue{'' if count == 1 else 's'} with {messages:,} message{'' if messages == 1 else 's'}"
+    moved = f"{quantity(count, 'queue')} with {quantity(messages, 'message')}"
     return f"done: converted {moved}; clients were kept out for {result.pause_seconds:.1f} s"

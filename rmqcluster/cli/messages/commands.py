@@ -18,6 +18,7 @@ from typing import Any
 
 import click
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.text import printable
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.session import echo_json, echo_result, json_option, target_options, warn
@@ -174,7 +175,7 @@ def _shown(value: object) -> str:
 
 def _counted(result: dict[str, Any]) -> str:
     """Return the result's number of messages in words, such as "1 message" or "2,000 messages"."""
-    return f"{result['messages']:,} message{'' if result['messages'] == 1 else 's'}"
+    return quantity(result["messages"], "message")
 
 
 PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from rmqcluster.base.amounts import plural
 from rmqcluster.base.text import Say
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.runner import (
@@ -181,4 +182,4 @@ def _change_many(
 
 def _counted(tasks: int) -> str:
     """Return "no task", "1 task", "2 tasks" and so on."""
-    return f"{tasks or 'no'} task{'s' * (tasks > 1)}"
+    return f"{tasks} {plural(tasks, 'task')}" if tasks else "no task"

@@ -6,6 +6,7 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 
 from collections.abc import Iterator
 
+from rmqcluster.base.amounts import plural
 from rmqcluster.base.commands import STATUS, UP, Advice, Command, LiteralCommand
 from rmqcluster.base.config.policy import SIZES
 from rmqcluster.base.hosting import Hosting
@@ -236,7 +237,7 @@ def forming(picture: Picture) -> Iterator[Note]:
             reason,
             f"the cluster is founded when {policy.majority} nodes have announced themselves",
             steps(
-                f"start at least {missing} more node{'s' * (missing > 1)}",
+                f"start at least {missing} more {plural(missing, 'node')}",
                 "if they run already, check that they use the same Redis and prefix",
             ),
         )
@@ -361,7 +362,7 @@ def count(picture: Picture) -> Iterator[Note]:
             yield Note(f"{ready_count} of {picture.total} members are ready (confirmed by peers, registered in Redis)")
     elif store.record is not None and known_count < size:
         missing = size - known_count
-        start = f"start {missing} more node{'s' * (missing > 1)}"
+        start = f"start {missing} more {plural(missing, 'node')}"
         yield Note(
             f"{ready_count} of {size} members are ready, and only {known_count} are known",
             f"a node with a blank disk joins by itself when it is started with RMQCLUSTER_SIZE={size}",

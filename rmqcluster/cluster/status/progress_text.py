@@ -1,7 +1,7 @@
 """Puts the progress of a copy or a boot into words."""
 
+from rmqcluster.base.amounts import size_in_words
 from rmqcluster.cluster.core.progress import BOOT, COPY, WorkProgress
-from rmqcluster.cluster.core.queues.room import size_in_words
 from rmqcluster.cluster.status.format import duration, name, shown
 
 _ACTIVITIES = {COPY: "RECEIVING replicas", BOOT: "BOOTING"}

@@ -6,6 +6,7 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 
 from collections.abc import Iterator
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.cluster.core.certificates import WARNING_DAYS
 from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk, RiskKind
@@ -51,7 +52,7 @@ def _certificates(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
         if days_left:
             label, advice = _WORDS[kind]
             days = min(days_left.values())
-            expiry = f"expires in {days} day{'s' * (days > 1)}" if days else "has expired, or does within a day"
+            expiry = f"expires in {quantity(days, 'day')}" if days else "has expired, or does within a day"
             text = f"{label} of {' '.join(map(short_name, days_left))} {expiry}"
             yield kind, Risk(text, advice, 1 if days < WEEK_DAYS else WEEK_DAYS)
         elif all_announced and all(tls.is_expiring(kind) is False for tls in tls_states.values()):

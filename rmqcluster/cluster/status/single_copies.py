@@ -6,6 +6,7 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 
 from collections.abc import Iterator
 
+from rmqcluster.base.amounts import and_more, plural
 from rmqcluster.base.commands import Advice, Command, ToolCommand
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import plugin_data
@@ -56,7 +57,7 @@ def _in_words(copies: SingleCopies, is_alone: bool) -> str:
 def _messages(copies: SingleCopies) -> str:
     """Say how many messages the queues hold, as far as that is known while some are down."""
     total = copies.messages + (copies.last_counted or 0)
-    messages = f"{total} message{'s' * (total != 1)}"
+    messages = f"{total} {plural(total, 'message')}"
     if not copies.uncounted:
         return messages
     if copies.last_counted is not None:
@@ -67,7 +68,7 @@ def _messages(copies: SingleCopies) -> str:
 def largest_in_words(counted: SingleCopies) -> str:
     """Name the largest queues with only one copy, and say how many more there are."""
     unnamed = counted.queues - len(counted.largest)
-    return ", ".join(map(shown, counted.largest)) + (f" and {unnamed} more" if unnamed else "")
+    return ", ".join(map(shown, counted.largest)) + and_more(unnamed)
 
 
 def _kinds(copies: SingleCopies) -> str:

@@ -5,8 +5,8 @@ In the tables, `?` stands for unknown, and `-` for none.
 
 from dataclasses import asdict
 
+from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.commands import Shell
-from rmqcluster.cluster.core.queues.room import size_in_words
 from rmqcluster.cluster.core.workload.report import (
     BusyAccount,
     BusyQueue,

@@ -6,6 +6,7 @@ could not be checked, and why.
 
 from dataclasses import asdict
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import STATUS, Shell
 from rmqcluster.cluster.core.workload.report import (
     Subject,
@@ -31,7 +32,7 @@ def total(report: WorkloadReport | None) -> int | None:
 def counted(report: WorkloadReport | None) -> str:
     """Return the number of warnings in words, such as `2 warnings`, or "" if there is none."""
     count = total(report)
-    return f"{count} warning{'s' * (count > 1)}" if count else ""
+    return quantity(count, "warning") if count else ""
 
 
 def summary_line(report: WorkloadReport | None, shell: Shell) -> str:

@@ -7,7 +7,7 @@ says what to do.
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from rmqcluster.cluster.core.queues.room import size_in_words
+from rmqcluster.base.amounts import quantity, size_in_words
 from rmqcluster.cluster.core.workload.report import (
     Client,
     FollowUp,
@@ -145,7 +145,7 @@ def _listed(causes: Sequence[_Cause]) -> str:
     """Name the queues, each with its size and its number of messages."""
     return "; ".join(
         f"the {words.subject(cause.queue.subject)}, {size_in_words(cause.size)} with "
-        f"{words.many(cause.queue.messages, 'message')}"
+        f"{quantity(cause.queue.messages, 'message')}"
         for cause in causes
     )
 

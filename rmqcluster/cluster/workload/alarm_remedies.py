@@ -3,9 +3,9 @@
 import json
 from collections.abc import Iterator
 
+from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.commands import shell_word, with_names
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
-from rmqcluster.cluster.core.queues.room import size_in_words
 from rmqcluster.cluster.core.workload.report import RemedyStep
 from rmqcluster.cluster.core.workload.sample import QueueSample, Sample, Segments
 from rmqcluster.cluster.workload import remedies

@@ -7,6 +7,7 @@ steady growth below the peak renews it too.
 
 from dataclasses import replace
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.cluster.core.workload.report import FollowUp, WarningKind, WorkloadWarning
 from rmqcluster.cluster.core.workload.sample import ClientShare, QueueSample
 from rmqcluster.cluster.workload import remedies, words
@@ -121,9 +122,9 @@ def _warning(check: Check, queue: QueueSample, growth_rate: float, pause_seconds
         rates = f"{words.rate(queue.ack_rate + growth_rate)} in, {words.rate(queue.ack_rate)} out"
     else:
         rates = f"{words.rate(growth_rate)} more in than out, no acknowledgement counted"
-    consumers = words.many(queue.consumers, "consumer") if queue.consumers else "no consumer"
+    consumers = quantity(queue.consumers, "consumer") if queue.consumers else "no consumer"
     text = (
-        f"The backlog of the {words.subject(queue.subject)} keeps growing: {words.many(queue.messages, 'message')}, "
+        f"The backlog of the {words.subject(queue.subject)} keeps growing: {quantity(queue.messages, 'message')}, "
         f"{rates}, {consumers}."
     )
     remedy = [remedies.faster_consumption(queue)]

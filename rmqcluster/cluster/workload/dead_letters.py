@@ -5,6 +5,7 @@ facts: the queue's route ends nowhere, messages have left the queue unacknowledg
 that many.
 """
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.cluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.cluster.core.workload.sample import DeadEnd, DeadEndCause, DeadLetterStrategy, QueueSample
 from rmqcluster.cluster.workload import dead_ends, dropped, gaps, words
@@ -44,7 +45,7 @@ def findings(check: Check) -> Findings:
 
 def _held(check: Check, queue: QueueSample, dead_end: DeadEnd) -> WorkloadWarning:
     text = (
-        f"The {words.subject(queue.subject)} holds {words.many(queue.held_dead_letters, 'dead letter')}, and cannot "
+        f"The {words.subject(queue.subject)} holds {quantity(queue.held_dead_letters, 'dead letter')}, and cannot "
         f"pass on the oldest: {dead_ends.reason(dead_end)}. Once 32 are stuck, all others wait behind them. "
         "They count towards its length limit, at which publishers are refused."
     )
@@ -59,7 +60,7 @@ def _lost(check: Check, queue: QueueSample, dead_end: DeadEnd, count: int) -> Wo
     total = check.streak((WarningKind.DROPPED, queue.subject, "dead letters"), pause, count).total
     text = (
         f"The {words.subject(queue.subject)} has lost {'up to' if dead_end.is_partial else 'about'} "
-        f"{words.many(total, 'dead letter')}: {dead_ends.reason(dead_end)}."
+        f"{quantity(total, 'dead letter')}: {dead_ends.reason(dead_end)}."
     )
     remedy = list(dead_ends.remedy(check.sample, queue, dead_end))
     if dead_end.strategy is DeadLetterStrategy.FALLEN_BACK and dead_end.cause is not DeadEndCause.DROPS_HEAD:

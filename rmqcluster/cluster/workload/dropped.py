@@ -2,6 +2,7 @@
 
 import json
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.cluster.core.workload.report import RemedyStep, Subject, SubjectType, WarningKind, WorkloadWarning
 from rmqcluster.cluster.core.workload.sample import DeadEndCause, DroppingExchange, MemberSample, QueueSample
@@ -78,7 +79,7 @@ def _at_limit(check: Check, member: MemberSample, pause: float) -> WorkloadWarni
     if queue and queue.dead_letters:
         return None
     subject = queue.subject if queue else _UNKNOWN_QUEUE
-    lost = words.many(check.streak((KIND, subject, ""), pause, member.dropped_at_limit).total, "message")
+    lost = quantity(check.streak((KIND, subject, ""), pause, member.dropped_at_limit).total, "message")
     if queue is None:
         text = f"A quorum queue led by {member.node} has dropped {lost} at its delivery limit. They are lost."
         remedy = (

@@ -5,6 +5,7 @@ The report lists these gaps as not checked. No warning ends only because its cau
 
 from collections.abc import Iterator
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.cluster.core.workload.report import Subject, SubjectType, Unchecked, WarningKind, WorkloadWarning
 from rmqcluster.cluster.core.workload.sample import MemberSample, QueueSample
 from rmqcluster.cluster.workload import refused, words
@@ -45,7 +46,7 @@ def unchecked(check: Check) -> tuple[Unchecked, ...]:
     ]
     if silent_queues:
         reason = (
-            f"no answer from {words.many(len(silent_queues), 'queue')}, such as the {words.subject(min(silent_queues))}"
+            f"no answer from {quantity(len(silent_queues), 'queue')}, such as the {words.subject(min(silent_queues))}"
         )
         gaps.append(Unchecked(_OF_QUEUES, reason))
     if sample.omitted_queues:

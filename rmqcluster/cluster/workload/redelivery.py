@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import with_names
 from rmqcluster.cluster.core.workload.report import RemedyStep, WarningKind, WorkloadWarning
 from rmqcluster.cluster.core.workload.sample import QueueSample
@@ -54,7 +55,7 @@ def _loops(check: Check, queue: QueueSample) -> bool:
 def _warning(check: Check, queue: QueueSample) -> WorkloadWarning:
     text = f"The {words.subject(queue.subject)} delivers the same messages over and over."
     if queue.deliveries:
-        text += f" One of them has come back {words.many(queue.deliveries, 'time')}."
+        text += f" One of them has come back {quantity(queue.deliveries, 'time')}."
     if queue.redeliver_rate:
         text += f" Redelivered: {words.rate(queue.redeliver_rate)}; acknowledged: {words.rate(queue.ack_rate)}."
     consumers = queue.redelivered_to or check.before.queues.get(queue.subject, queue).redelivered_to
@@ -94,7 +95,7 @@ def _delivery_limit(check: Check, queue: QueueSample) -> Iterator[RemedyStep]:
             # RabbitMQ imports policies before queues, and the loop would drop its messages in between.
             yield remedies.APPLY_FIRST
         yield RemedyStep(
-            f'To dead-letter a message after {words.many(limit, "return")}, add this row to "policies". '
+            f'To dead-letter a message after {quantity(limit, "return")}, add this row to "policies". '
             "That also hits good messages while their consumer keeps failing, "
             "and deletes those that the dead-letter exchange cannot route",
             row=remedies.policy_row(check.sample, queue, policy_keys),

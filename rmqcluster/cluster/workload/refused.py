@@ -6,6 +6,7 @@ An account has one such warning, for one cause at a time.
 from collections import defaultdict
 from collections.abc import Iterator
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.workload.report import (
     FollowUp,
@@ -100,7 +101,7 @@ def _warning(refusal: ClientRefusal, total: float, pause_seconds: float) -> Work
     return WorkloadWarning(
         KIND,
         _subject(refusal),
-        f"An application {fault}: at least {words.many(total, 'time')} so far.",
+        f"An application {fault}: at least {quantity(total, 'time')} so far.",
         culprit,
         (refusal.client,),
         (RemedyStep(_advice(refusal)), RemedyStep("The brokers' log has each refusal", "logs")),

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.cluster.core.workload.report import (
     LimitUsage,
     RemedyStep,
@@ -76,14 +77,14 @@ def _warning(
     )
     warning = WorkloadWarning(KIND, subject, text, member=member.node, pause_seconds=check.scaled(MINUTE))
     if largest is None or largest[0] < member.queue_count * resource.a_queue:
-        text += f" No client takes as many as its {words.many(member.queue_count, 'queue')}."
+        text += f" No client takes as many as its {quantity(member.queue_count, 'queue')}."
         return replace(
             warning, text=text, remedy=(RemedyStep("Look for queues that nobody uses", "queues"), raise_the_limit)
         )
     _, share, noun = largest
     return replace(
         warning,
-        culprit=f"Its largest user is {words.client(share.client)}, with {words.many(share.amount, noun)}.",
+        culprit=f"Its largest user is {words.client(share.client)}, with {quantity(share.amount, noun)}.",
         clients=(share.client,),
         remedy=(
             RemedyStep(f"Make its largest user keep fewer {noun}s open, and watch the numbers fall", "top"),

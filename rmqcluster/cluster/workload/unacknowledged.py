@@ -5,7 +5,7 @@ A *holder* is a channel whose oldest unacknowledged delivery has stayed the same
 
 from collections.abc import Iterator
 
-from rmqcluster.cluster.core.queues.room import size_in_words
+from rmqcluster.base.amounts import quantity, size_in_words
 from rmqcluster.cluster.core.workload.report import Client, FollowUp, RemedyStep, WarningKind, WorkloadWarning
 from rmqcluster.cluster.core.workload.sample import MessageHolder, QueueSample
 from rmqcluster.cluster.workload import remedies, words
@@ -45,7 +45,7 @@ def _warning(check: Check, queue: QueueSample, stuck: list[MessageHolder]) -> Wo
     worst = stuck[0]
     if worst.silent_seconds >= check.scaled(SILENT_SECONDS):
         fault = (
-            f"{words.many(worst.messages, 'message')}, and has acknowledged none for {words.time(worst.silent_seconds)}"
+            f"{quantity(worst.messages, 'message')}, and has acknowledged none for {words.time(worst.silent_seconds)}"
         )
     else:
         fault = f"a message that it has not acknowledged for {words.time(worst.held_seconds)}, unlike later ones"

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.text import printable, rounded
 from rmqcluster.cluster.core.workload.report import Client, Subject, SubjectType
 from rmqcluster.cluster.core.workload.sample import ClientShare
@@ -33,11 +34,6 @@ def with_rates(introduction: str, shares: Iterable[ClientShare]) -> str:
     return f"{introduction} {listed}." if listed else ""
 
 
-def many(count: float, thing: str) -> str:
-    """Format a count with its noun, such as "1 message" or "1,200 messages"."""
-    return f"{count:,.0f} {thing}{'s' * (round(count) != 1)}"
-
-
 def rate(per_second: float) -> str:
     """Format a rate, such as "0.25/s" or "1,200/s"."""
     return f"{rounded(per_second)}/s"
@@ -46,5 +42,5 @@ def rate(per_second: float) -> str:
 def time(seconds: float) -> str:
     """Format a duration in whole seconds, minutes or hours."""
     if seconds < 120:
-        return many(seconds, "second")
-    return many(seconds / 60, "minute") if seconds < 7200 else many(seconds / 3600, "hour")
+        return quantity(seconds, "second")
+    return quantity(seconds / 60, "minute") if seconds < 7200 else quantity(seconds / 3600, "hour")

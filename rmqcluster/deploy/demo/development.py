@@ -14,6 +14,7 @@ from pathlib import Path
 from threading import Event
 from typing import NoReturn
 
+from rmqcluster.base.amounts import and_more, quantity
 from rmqcluster.base.commands import DEMO, DemoCommand
 from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
@@ -124,8 +125,8 @@ class DevelopmentWorker:
                 if edited_files := watcher.take_edited():
                     for path in edited_files:
                         forget_bytecode(path)
-                    and_more = f" and {len(edited_files) - 1} more" if edited_files[1:] else ""
-                    self._reload(f"reloading: {printable(os.path.relpath(edited_files[0]))}{and_more} changed")
+                    others = and_more(len(edited_files) - 1)
+                    self._reload(f"reloading: {printable(os.path.relpath(edited_files[0]))}{others} changed")
         finally:
             self._end()
 
@@ -162,7 +163,7 @@ class DevelopmentWorker:
                 client.deploy(plan)
             undo.pop_all()
         self._workers[self._threads.submit(worker.run)] = worker
-        task_count = f"{len(definitions)} {'task' if len(definitions) == 1 else 'tasks'}"
+        task_count = quantity(len(definitions), "task")
         return [*plan.lines(), f"ready: {task_count} of {self._app.source}"]
 
     def _settings(self) -> WorkerSettings:

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
+from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.text import printable
-from rmqcluster.cluster.core.queues.room import size_in_words
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.message_restoring import MessagePlan, TargetQueue
 

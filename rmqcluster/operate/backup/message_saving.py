@@ -5,9 +5,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.definitions import task_topology
-from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE, size_in_words
+from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup.archive import Sink
 from rmqcluster.operate.backup.batches import Omission, SavedQueue

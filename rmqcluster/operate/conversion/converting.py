@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import CONVERT, STATUS
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
@@ -159,7 +160,7 @@ class VhostConversion:
         direction = "back" if is_back else "aside"
         limits = totals
         for name, total in totals.items():
-            self._tell(f"{name}: moving {total:,} message{'s' * (total != 1)} {direction}")
+            self._tell(f"{name}: moving {quantity(total, 'message')} {direction}")
         while limits:
             slices = self._steps.move(self._vhost, limits, is_back=is_back)
             if is_back:

@@ -6,6 +6,7 @@ A `queue` is a row as described in `facts.VhostFacts`, and `arguments` are those
 
 from collections.abc import Iterator
 
+from rmqcluster.base.amounts import plural
 from rmqcluster.base.commands import STATUS
 from rmqcluster.broker.definitions import translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
@@ -172,7 +173,6 @@ def deletion(queue: Row) -> Concern | None:
         return None
     trait = "exclusive" if queue.get("exclusive") else "auto-delete"
     count = queue.get("messages", "its")
-    plural = "" if count == 1 else "s"
-    backlog_text = f", with {count} message{plural}" if count else ""
+    backlog_text = f", with {count} {plural(count, 'message')}" if count else ""
     consequence = f"this {trait} queue is deleted when its clients are disconnected{backlog_text}"
     return Concern(ConcernKind.DELETED, consequence, queue=queue["name"])

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.retry import Retry
@@ -66,7 +67,7 @@ def refusals(survey: VhostSurvey) -> Iterator[Concern]:
     """Yield the findings that forbid the conversion: lost messages, unstoppable consumers and lost shovels."""
     for queue in survey.queues:
         if queue.doomed:
-            messages_text = f"{queue.doomed:,} unacknowledged message{'s' * (queue.doomed != 1)}"
+            messages_text = quantity(queue.doomed, "unacknowledged message")
             problem = f"{messages_text} past or near the end of the TTL would expire when the consumer is disconnected"
             fix = "wait until they are acknowledged; stopping the consumer would lose them too"
             yield Concern(ConcernKind.TTL, problem, fix, survey.vhost, queue.name)

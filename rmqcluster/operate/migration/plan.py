@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from rmqcluster.base.amounts import mebibytes, quantity
 from rmqcluster.broker.definitions import reading, rows
 from rmqcluster.broker.definitions.conversion import TYPE, Concern, Row, grouped, section
 from rmqcluster.operate.migration.binding_types import KEY, has_lossy_value
@@ -130,8 +131,8 @@ class MigrationPlan:
         forwarded = [queue for queue in self.queues if queue.route is not None]
         messages, size = (sum(getattr(queue, key) or 0 for queue in forwarded) for key in ("messages", "bytes"))
         qualifier = "at least " * any(None in (queue.messages, queue.bytes) for queue in forwarded)
-        free = "unknown" if self.free_bytes is None else f"{max(self.free_bytes, 0) / 2**20:,.0f} MiB"
-        backlog = f"{qualifier}{messages:,} messages, {size / 2**20:,.1f} MiB"
+        free = "unknown" if self.free_bytes is None else mebibytes(max(self.free_bytes, 0))
+        backlog = f"{qualifier}{messages:,} messages, {mebibytes(size, 1)}"
         return f"Backlog at the source: {backlog}. Free disk on each member: {free}."
 
 
@@ -158,7 +159,5 @@ def _concern_lines(concerns: Sequence[Concern]) -> Iterator[str]:
 def _queue_line(queue: MigratedQueue) -> str:
     kind = queue.arguments[TYPE]
     change = kind if kind == queue.old_type else f"{queue.old_type} -> {kind}"
-    backlog = (
-        "an unknown backlog" if queue.messages is None else f"{queue.messages:,} message{'s' * (queue.messages != 1)}"
-    )
+    backlog = "an unknown backlog" if queue.messages is None else quantity(queue.messages, "message")
     return f"{queue.vhost} {queue.name}: {change} ({backlog if queue.route else 'its messages are not moved'})"

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from rmqcluster.base.amounts import mebibytes
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.queues.room import MESSAGE_OVERHEAD_BYTES, RESERVE, WAL_BYTES
@@ -66,12 +67,12 @@ def shortage(members: Sequence[MemberRoom], memory: float, disk: float | None) -
     for member in members:
         node = printable(member.node)
         if member.spare_memory is not None and member.spare_memory < memory:
-            used = _mib(member.memory_used)
-            limit = _mib(member.memory_limit)
+            used = mebibytes(member.memory_used or 0)
+            limit = mebibytes(member.memory_limit or 0)
             return f"{node} uses {used} of memory, too close to its alarm at {limit}"
         if disk is not None and member.spare_disk is not None and member.spare_disk < disk:
-            free = _mib(member.disk_free)
-            limit = _mib(member.disk_limit)
+            free = mebibytes(member.disk_free or 0)
+            limit = mebibytes(member.disk_limit or 0)
             return f"{node} has {free} of disk free, too close to its alarm at {limit}"
     return None
 
@@ -139,7 +140,3 @@ class RoomWatch:
         reason = shortage(members, memory, disk + unreported_disk)
         self._budget = -math.inf if reason else self._budget
         return reason
-
-
-def _mib(size: float | None) -> str:
-    return f"{(size or 0) / MIB:,.0f} MiB"

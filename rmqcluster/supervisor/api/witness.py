@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection
 from functools import partial
 from threading import Lock, Thread
 
+from rmqcluster.base.amounts import plural
 from rmqcluster.cluster.core import admission
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.records import Event
@@ -118,6 +119,6 @@ class Witness:
             is_repeat = (node, proxy) in self._told_at
             self._told_at[node, proxy] = now
         if not is_repeat:
-            count = f"{clients} client{'s' if clients > 1 else ''}"
+            count = f"{clients} {plural(clients, 'client')}"
             text = f"the proxy at {proxy} disconnects {count} of {node}, which {DROPPED}"
             self._submit(Event(me, "disconnect", text))

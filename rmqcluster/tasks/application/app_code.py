@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatch
 from pathlib import Path
 
+from rmqcluster.base.amounts import and_more
 from rmqcluster.base.config import env_file, files, parse, private_files
 from rmqcluster.base.config.private_files import Private
 from rmqcluster.base.text import printable
@@ -225,8 +226,7 @@ def _notes(top: Path, verdicts: Mapping[Path, str | None]) -> Iterator[str]:
         paths.sort(key=lambda path: len(path.parts))
         names = [_shown(path) + "/" * os.path.isdir(top / path) for path in paths[:SHOWN_NAMES]]  # noqa: PTH112
         if names:
-            more = f" and {len(paths) - len(names)} more" if len(paths) > len(names) else ""
-            yield f"left out ({reason}): {', '.join(names)}{more}"
+            yield f"left out ({reason}): {', '.join(names)}{and_more(len(paths) - len(names))}"
     if not {*Private, IGNORED}.isdisjoint(verdicts.values()):
         yield f"if tasks need one of these, add its path to {_shown(top / INCLUDE)}; for a secret, use --secrets"
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
 
+from rmqcluster.base.amounts import plural
 from rmqcluster.base.text import printable
 from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
@@ -117,7 +118,7 @@ def cancel(selected: SelectedTasks, by: str) -> Steps[int]:
         return int(row.tasks)
 
     if count := (yield from _change(selected.ids, mark)):
-        yield Statement(_AUDIT, (values["by"], f"{count} task{'s' * (count != 1)}"))
+        yield Statement(_AUDIT, (values["by"], f"{count} {plural(count, 'task')}"))
     return count
 
 

@@ -6,6 +6,7 @@ To *rebuild* a replica is to delete it and copy it again from the stream's other
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from rmqcluster.base.amounts import and_more
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, cache_last
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.room import DiskRoom
@@ -72,5 +73,4 @@ def _obstacle(stream: QueueFacts, node: str, report: QueueReport, room: DiskRoom
 
 def _first(replicas: list[DownPart]) -> str:
     """Describe the first replica with the evidence of its damage, and say how many more there are."""
-    more = f" and {len(replicas) - 1} more" if len(replicas) > 1 else ""
-    return f"{replicas[0].label[:LABEL_CHARACTERS]} ({replicas[0].evidence}){more}"
+    return f"{replicas[0].label[:LABEL_CHARACTERS]} ({replicas[0].evidence}){and_more(len(replicas) - 1)}"

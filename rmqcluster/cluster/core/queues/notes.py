@@ -7,6 +7,7 @@ NAME". Faults that the lease holder repairs by itself are reported by `cluster/c
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
+from rmqcluster.base.amounts import and_more, plural, quantity, size_in_words
 from rmqcluster.base.commands import (
     CONVERT,
     PROVISION,
@@ -21,7 +22,7 @@ from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.queues import growth, migration, part_faults, plugin_data, temporary
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.helpers import helpers, served_by
-from rmqcluster.cluster.core.queues.room import Withheld, reason, remedy, size_in_words
+from rmqcluster.cluster.core.queues.room import Withheld, reason, remedy
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 
 LEFTOVERS_SHOWN = 8  # as many as fit into a note together with its command
@@ -85,7 +86,7 @@ def _conversion(report: QueueReport) -> Iterator[QueueNote]:
     if helper_queues := sorted(helpers(report), key=served_by):
         text = f"conversion UNFINISHED: {_listed(map(served_by, helper_queues))}"
         if with_messages := [helper for helper in helper_queues if helper.messages]:
-            count = _message_count(sum(helper.messages for helper in with_messages))
+            count = quantity(sum(helper.messages for helper in with_messages), "message")
             vhost = with_messages[0].vhost
             text += f"; helper queues hold {count}, and clients of {vhost} may be kept out so that none is overtaken"
         yield QueueNote(text, Advice("to finish it: ", CONVERT), NoteKind.CONVERTING)
@@ -275,7 +276,7 @@ def _rows(rows: tuple[str, ...]) -> str:
     shown = [row[:LIST_CHARACTERS] for row in rows[:ROWS_SHOWN]]
     while len(", ".join(shown)) > LIST_CHARACTERS:
         shown.pop()
-    return ", ".join(shown) + (f" and {len(rows) - len(shown)} more" if len(rows) > len(shown) else "")
+    return ", ".join(shown) + and_more(len(rows) - len(shown))
 
 
 def _room(report: QueueReport, alarms: frozenset[str]) -> Iterator[QueueNote]:
@@ -289,7 +290,8 @@ def _room(report: QueueReport, alarms: frozenset[str]) -> Iterator[QueueNote]:
     ]
     if alarms and largest:
         rows = (
-            f"{queue.label} {size_in_words(queue.size_bytes)}, {_message_count(queue.messages)}" for queue in largest
+            f"{queue.label} {size_in_words(queue.size_bytes)}, {quantity(queue.messages, 'message')}"
+            for queue in largest
         )
         yield QueueNote(f"biggest backlogs: {'; '.join(rows)}")
 
@@ -299,13 +301,8 @@ def _sorted(report: QueueReport) -> list[QueueFacts]:
 
 
 def _many(number: int, thing: str) -> str:
-    """Return a number with its noun, as in "1 queue" or "2 queues"."""
-    return f"{number} {thing}" + ("" if number == 1 else "s")
-
-
-def _message_count(number: int) -> str:
-    """Return a text such as "4,100,000 messages". Other counts have no commas, because old releases match them."""
-    return f"{number:,} message" + ("" if number == 1 else "s")
+    """Return a number with its noun, as in "2 queues". It has no commas, because old releases match these texts."""
+    return f"{number} {plural(number, thing)}"
 
 
 def _listed(labels: Iterable[str], limit: int = 4) -> str:

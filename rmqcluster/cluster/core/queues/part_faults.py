@@ -7,6 +7,7 @@ it again from the queue's other members.
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from rmqcluster.base.amounts import and_more
 from rmqcluster.base.commands import Advice, Command, orderly_restart, rabbitmqctl
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import damaged_streams
@@ -163,4 +164,4 @@ def _logs(parts: list[DownPart]) -> Command:
 
 def _first(parts: list[DownPart]) -> str:
     """Name the first part, and say how many more there are."""
-    return parts[0].label[:LABEL_CHARACTERS] + (f" and {len(parts) - 1} more" if len(parts) > 1 else "")
+    return parts[0].label[:LABEL_CHARACTERS] + and_more(len(parts) - 1)

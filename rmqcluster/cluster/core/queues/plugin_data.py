@@ -8,6 +8,7 @@ too, and are treated as one more table for each virtual host.
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from rmqcluster.base.amounts import and_more, plural
 from rmqcluster.base.commands import Advice, orderly_restart
 from rmqcluster.cluster.core.remarks import QueueNote
 
@@ -34,10 +35,9 @@ class PluginTable:
     def label(self) -> str:
         """A description such as "50 rows in the Mnesia table reminders"."""
         count = "any" if self.rows is None else self.rows
-        plural = "" if self.rows == 1 else "s"
         if self.in_mnesia:
-            return f"{count} row{plural} in the Mnesia table {self.name}"
-        return f"{count} retained MQTT message{plural} of {self.name}"
+            return f"{count} {plural(count, 'row')} in the Mnesia table {self.name}"
+        return f"{count} retained MQTT {plural(count, 'message')} of {self.name}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +89,7 @@ def announced(data: PluginData) -> PluginData:
 def in_words(tables: Iterable[PluginTable]) -> str:
     """Describe the first few tables, each with its member, and say how many more there are."""
     labels = [f"{table.label} on {table.node}" for table in tables]
-    return ", ".join(labels[:NAMED_MAX]) + (f" and {len(labels) - NAMED_MAX} more" if len(labels) > NAMED_MAX else "")
+    return ", ".join(labels[:NAMED_MAX]) + and_more(len(labels) - NAMED_MAX)
 
 
 def retained_loss(data: PluginData | None, gone: frozenset[str]) -> tuple[str, ...]:

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.commands import Advice, ToolCommand, with_names
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 
@@ -25,7 +26,6 @@ MESSAGE_OVERHEAD_BYTES = 512
 EMPTY_REPLICA_BYTES = 64 * 2**10
 MARGIN = 1.1  # a factor that allows for what is published during the copy
 LABEL_CHARACTERS = 60  # a note is cut off at 400 characters, which must leave room for the remedy at its end
-UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,15 +123,6 @@ def remedy(replica: Withheld) -> str:
         return Advice(f"if this lasts, check the room on {replica.node} and add the replica: ", add)
     stream_remedy = "shorten the stream's retention, or set its initial-cluster-size by policy"
     return f"free disk space on {replica.node}, or {stream_remedy if is_stream else 'work off the queue'}"
-
-
-def size_in_words(size: float) -> str:
-    """Format a number of bytes, as in "1.5 GiB"."""
-    unit = 0
-    while size >= 1024 and unit < len(UNITS) - 1:
-        size = size / 1024
-        unit = unit + 1
-    return f"{size:.1f} {UNITS[unit]}" if unit else f"{size:.0f} B"
 
 
 def _fits(needed: int | None, spare: int | None) -> bool:

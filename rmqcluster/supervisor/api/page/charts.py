@@ -6,7 +6,7 @@ HTML outside the SVG. `Points` are pairs of a Unix time and a value, oldest firs
 
 from html import escape
 
-from rmqcluster.cluster.core.queues.room import size_in_words
+from rmqcluster.base.amounts import plural, size_in_words
 from rmqcluster.cluster.core.workload.report import Gauge, Points
 from rmqcluster.cluster.status.format import clock, duration
 
@@ -57,7 +57,7 @@ def backlog_chart(queue: str, points: Points) -> str:
     first_at, first = points[0]
     newest_at, newest = points[-1]
     description = f"from {first:,} at {clock(first_at)} to {newest:,} at {clock(newest_at)}"
-    return _Plot(points).figure(f"<b>{newest:,}</b> message{'s' * (newest != 1)} in {escape(queue)}", description)
+    return _Plot(points).figure(f"<b>{newest:,}</b> {plural(newest, 'message')} in {escape(queue)}", description)
 
 
 def gauge_chart(title: str, gauge: Gauge | None, at: float, *, alarm_is_below: bool) -> str:
