@@ -116,7 +116,12 @@ def target_known(o: Observation) -> bool:
 
 
 def no_place_left(o: Observation) -> bool:
-    """Tell whether other nodes already fill the expected size of the cluster that this node would join."""
+    """Tell whether other nodes already fill the expected size of the cluster that this node would join.
+
+    A member that is being replaced keeps its place, even if the cluster has more members than its size.
+    """
+    if evidence.operation_on_me(o, OperationKind.REPLACE):
+        return False
     taken = evidence.places(o)
     return o.me not in taken and len(taken) >= o.policy.size
 

@@ -260,3 +260,12 @@ def test_505_stops_an_old_copy_that_is_found_late() -> None:
         assert "remember 6" in fires(505, o, act.StopBroker).reason
         for others in ({}, {B: DiskReport(ID, 3, ((A, 5),))}, {B: DiskReport(OTHER_ID, 3, ((A, 6),))}):
             assert decide(MEMBER_RULES, replace(o, peer_disks=others)).rule in (610, 640)
+
+
+@pytest.mark.parametrize("disk", [BLANK, AMNESIC, OLD])
+def test_450_gives_a_replaced_member_its_place_back_although_the_cluster_has_outgrown_its_size(disk):
+    others = {B, C, "rabbit@d", "rabbit@e"}
+    peers = [member(node, others) for node in others]
+    grown = committed(*peers, members=frozenset(others), operation=operation(OperationKind.REPLACE, ready=True))
+
+    fires(450, observe(disk, store=grown), act.StartBroker)
