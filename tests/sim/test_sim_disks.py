@@ -73,7 +73,7 @@ def test_an_old_copy_that_heard_nobody_is_stopped_when_it_does() -> None:
     assert world.checker.acts.aside == [node]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_what_was_restored_together_starts() -> None:
     """Old copies of all volumes are no fault but a restore: they serve, and the history says what was done."""
     world = running_cluster()

@@ -143,7 +143,7 @@ def test_two_damaged_members_are_rebuilt_from_the_sound_one(heal, version, is_su
     assert world.checker.acts.aside == [N2, N3]
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_blank_nodes_are_held_if_the_only_disk_that_is_left_is_damaged():
     world = running_cluster(version="4.3.6")
     lose_disk(world, N1)

@@ -45,7 +45,7 @@ def test_wiped_member_is_replaced_and_nothing_is_lost() -> None:
     converge(world)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_wiped_on_another_host_waits_for_a_person() -> None:
     """A blank disk on another host is held, whatever time passes, until an operator gives up the old disk (S4)."""
     world = running_cluster()

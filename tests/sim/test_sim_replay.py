@@ -11,6 +11,7 @@ from tests.sim import __main__ as command
 from tests.sim.faults import Options
 from tests.sim.kernel import Violation
 from tests.sim.run import Result, run_seed
+from tests.support.common import slow_after_first
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
@@ -27,12 +28,13 @@ def test_different_seeds_differ() -> None:
 
 
 @pytest.mark.ci
-def test_hash_order_does_not_matter() -> None:
+@pytest.mark.parametrize("seed_count", slow_after_first([12, 40]))
+def test_hash_order_does_not_matter(seed_count: int) -> None:
     """No decision and no fault depends on the order in which a set is walked."""
 
     def trace(hash_seed: str) -> bytes:
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-        command = [sys.executable, "-m", "tests.sim", "--digest", "40"]
+        command = [sys.executable, "-m", "tests.sim", "--digest", str(seed_count)]
         return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, timeout=600, check=True).stdout
 
     assert trace("1") == trace("2") != b""

@@ -4,7 +4,7 @@ import pytest
 
 from tests.sim.scenes import Scene, all_scenes, run_scene
 
-BLOCKS = 20
+BLOCKS = 40
 SAMPLE = {
     "emptied,emptied,emptied/none/kept": "only markers are left",
     "blank,blank,old/none/kept": "no member could carry out a recovery",
