@@ -214,7 +214,7 @@ class Consumer:
         """Tell whether to hand out a delivery, and if so, record that it is in work.
 
         A delivery whose channel has ended is dropped, because the broker delivers it again. A duplicate of a message in
-        work is set aside, and a duplicate of an acknowledged message is acknowledged.
+        work is held back, and a duplicate of an acknowledged message is acknowledged.
         """
         key = key_of(delivery)
         with self._settled:

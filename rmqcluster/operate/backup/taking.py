@@ -84,7 +84,7 @@ def take(site: BackupSite, file: Path, *, with_tasks: bool, messages: MessageOpt
         if (not taken.is_complete or taken.omits(Omission.FAILED)) and path.exists():
             names = (path.with_name(f"{path.stem}.incomplete-{number}{path.suffix}") for number in count(1))
             set_aside = next(name for name in names if not os.path.lexists(name))
-    # A backup that is set aside is not recorded, because `file` keeps ageing and the alert has to show that.
+    # A backup under another name is not recorded, because `file` keeps ageing and the alert has to show that.
     return replace(taken, set_aside=set_aside) if set_aside else _recorded(site, taken)
 
 

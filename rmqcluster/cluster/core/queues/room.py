@@ -58,7 +58,7 @@ class DiskRoom:
         return frozenset(node for node in nodes if _fits(self.needed(queue, node), self._spare(node)))
 
     def reserve(self, queue: QueueFacts, node: str) -> None:
-        """Set aside the space for a replica of `queue` on `node`, whose disk must have been measured."""
+        """Reserve the space for a replica of `queue` on `node`, whose disk must have been measured."""
         self._promised[self._disks[node].machine] += self.needed(queue, node) or 0
 
     def withhold(self, queue: QueueFacts, nodes: Iterable[str]) -> Withheld:
