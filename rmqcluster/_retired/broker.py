@@ -4,7 +4,8 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from rmqcluster.broker.conf.operator_conf import ConfSetting, find
-from rmqcluster.broker.replicas.needs import Needs, NeedsReader
+from rmqcluster.broker.replicas.needs import NeedsReader
+from rmqcluster.cluster.core.links import Needs
 
 ERLANG_TICK_SECONDS = 60  # Erlang's default for net_ticktime
 
