@@ -79,6 +79,7 @@ def follow_to_the_end(world: World) -> None:
     world.operator.helps = False
     by_hand = {
         "a new volume too": lambda: _give_new_volumes(world),
+        "whose data is given up too": lambda: _stop_other_survivors(world),
         "restart it": lambda: _restart(world, world.names),
         "delete those queues": lambda: _delete_lost_queues(world),
         "remove the obstacle": lambda: _delete_lost_queues(world),
@@ -95,6 +96,24 @@ def _restart(world: World, nodes: Iterable[str]) -> None:
     for node in nodes:
         world.processes[node].kill()
         world.start(node)
+
+
+def _stop_other_survivors(world: World) -> None:
+    """They are started again once the recovery has given the cluster its new id."""
+    cluster = judge.serving_cluster(world)
+    old_id = cluster.founding_id
+    _, *others = sorted(judge.sound_members(world, cluster))
+    for node in others:
+        world.processes[node].kill()
+
+    def start_after_recovery() -> None:
+        if cluster.founding_id == old_id:
+            world.kernel.after(READS_SECONDS, start_after_recovery)
+            return
+        for node in others:
+            world.start(node)
+
+    start_after_recovery()
 
 
 def _give_new_volumes(world: World) -> None:

@@ -24,6 +24,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
 @pytest.mark.parametrize(
     ("seed", "ways_out"),
     [
+        (72, ("operator", "recover --from")),
         (930020, ("n2#6", "kill [590]")),
         (941702, ("n2#9", "load tables")),
         (944363, ("n2#6", "[360]")),
@@ -38,6 +39,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5000063, ("n1#", "load tables")),
     ],
     ids=[
+        "three of five disks are lost",
         "a joiner restarts with the data of an abandoned founding",
         "a joiner never finished its first boot",
         "only a blank node knows that a founding was committed",

@@ -164,11 +164,9 @@ def majority(picture: Picture) -> Iterator[Note]:
     absent = [node for node in sorted(picture.listed) if node not in picture.up]
     wiped = [node for node in absent if _without_disk(picture, node)]
     may_return = [node for node in absent if node not in wiped]
-    survivor = picture.up[0] if picture.up else None
-    command = Command(f"recover --from {survivor or 'NODE'}")
     may_recover = picture.sources.store is not None and all(picture.may_be_gone(node) for node in may_return)
     may_recover = may_recover and not picture.listed <= _holds(picture).keys()  # it needs a member that can boot
-    recover = Advice(f"only if the disks of {names(absent)} are all gone for good: ", command) if may_recover else ""
+    recover = _recovery(picture, absent) if may_recover else ""
     places = [name(node) + picture.place(node) for node in may_return]
     held_for_rollback = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
     damaged = [node for node in absent if (member := picture.said(node)) is not None and member.damage]
@@ -209,6 +207,14 @@ def majority(picture: Picture) -> Iterator[Note]:
             steps(power_on, recover) if offline else "",
         )
     yield Note("", dont="delete volumes or give up members (docker volume rm, clean, forget)")
+
+
+def _recovery(picture: Picture, absent: list[str]) -> str:
+    """Advise `recover`. It keeps only one disk, and is refused while another member with a sound one is present."""
+    survivor, *others = picture.up or ("NODE",)
+    stop_others = f", stop {names(others)}, whose data is given up too, and then" if others else ""
+    condition = f"only if the disks of {names(absent)} are all gone for good"
+    return Advice(f"{condition}{stop_others}: ", Command(f"recover --from {survivor}"))
 
 
 def _some(needed: int, places: list[str]) -> str:
