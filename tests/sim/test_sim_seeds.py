@@ -24,6 +24,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
 @pytest.mark.parametrize(
     ("seed", "ways_out"),
     [
+        (72, ("operator", "recover --from")),
         (930020, ("n2#6", "kill [590]")),
         (941702, ("n2#9", "load tables")),
         (944363, ("n2#6", "[360]")),
@@ -34,11 +35,11 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (3901196, ("n3#", "[442]")),
         (3901656, ("n1#", "[255]")),
         (4300675, ("n4#", "[444]")),
-        (4300822, ("n1#", "[467]")),
         (4400171, ("n1#1", "ends prepare_stop")),
         (5000063, ("n1#", "load tables")),
     ],
     ids=[
+        "three of five disks are lost",
         "a joiner restarts with the data of an abandoned founding",
         "a joiner never finished its first boot",
         "only a blank node knows that a founding was committed",
@@ -49,7 +50,6 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "queues still list a forgotten node that holds an abandoned founding",
         "a twin has joined under the name of a node that holds an abandoned founding",
         "a fourth member waits for one that is held",
-        "the only volume that is left has lost its data",
         "a supervisor is frozen past the deadline of its stop",
         "the power fails before any member has seen a joiner",
     ],

@@ -353,7 +353,7 @@ class Perform:
 
 
 @dataclass(frozen=True, slots=True)
-class SetAside:
+class ArchiveData:
     """Move data that the operator has given up into a dated directory beside it, so that the disk is blank.
 
     That is the data of a forgotten member, of another cluster, or of another node name.

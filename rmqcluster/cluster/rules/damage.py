@@ -16,12 +16,11 @@ from rmqcluster.cluster.core.remarks import BlockerKind, HoldKind
 from rmqcluster.cluster.core.retirement import retired
 from rmqcluster.cluster.rules import damage_advice
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
-from rmqcluster.cluster.rules.lost_disks import data_lost, majority_boots
+from rmqcluster.cluster.rules.lost_disks import cannot_join_yet, data_lost, majority_boots
 from rmqcluster.cluster.rules.shared import broker_down, foreign, forgotten, has_member_data, holding, unregister
 
 FAILED_BOOTS = 2  # One failed boot is no evidence, because RabbitMQ repairs some files during a boot that fails.
 CHECK_SECONDS = 600.0  # the member is held if the check of its files takes longer
-MANUAL = damage_advice.MANUAL  # kept because earlier releases offered this name here
 
 
 def diagnose(o: Observation) -> Damage | None:
@@ -98,6 +97,11 @@ def files_damaged(o: Observation) -> bool:
     return o.disk.damage is not None
 
 
+def rebuild_has_obstacle(o: Observation) -> bool:
+    """Tell whether this damaged member keeps its data, instead of offering itself for a rebuild."""
+    return not data_lost(o)
+
+
 def wait_for_check(o: Observation) -> Outcome:
     """Wait until the files are checked, and hold this member if that takes too long."""
     if o.unchecked_since is not None and o.waited(o.unchecked_since, CHECK_SECONDS):
@@ -157,6 +161,7 @@ def _held(o: Observation, obstacle: str) -> Outcome:
 # fmt: off
 RULES = section(broker_down,
     Rule(222, (files_unchecked,), wait_for_check, "a member that has lost part of a log must not vote"),
-    Rule(239, (files_damaged, data_lost), await_rebuild, "it is replaced under the same proof as a wiped disk"),
-    Rule(276, (files_damaged,), hold_damaged, "a rebuild might not help, or lose data"),
+    Rule(239, (files_damaged, data_lost, cannot_join_yet), await_rebuild,
+         "it is replaced under the same proof as a wiped disk"),
+    Rule(276, (files_damaged, rebuild_has_obstacle), hold_damaged, "a rebuild might not help, or lose data"),
 )

@@ -8,9 +8,7 @@ all files, and the matching row with the lowest number decides.
 """
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
-from rmqcluster._moved import names_of
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core import evidence, generations
@@ -27,24 +25,14 @@ from rmqcluster.cluster.rules.shared import (
     broker_down,
     broker_up,
     has_member_data,
-    hold_surplus,
     holding,
-    join,
     join_is_granted,
-    join_would_cost_majority,
-    no_operation,
-    no_place_left,
     not_listed,
-    put_off_join,
-    request_join,
     target_known,
     under_way,
     wait_for_operation,
     was_a_member,
 )
-
-if not TYPE_CHECKING:
-    __getattr__ = names_of("rmqcluster.cluster.rules.retired")
 
 STRANGER_BOOTS = 3  # after so many exits, a joiner's data is taken not to belong to the cluster that lists its name
 
@@ -96,6 +84,15 @@ def no_blocker(o: Observation) -> bool:
     return not evidence.blocker(o)
 
 
+def cannot_join_yet(o: Observation) -> bool:
+    """Tell whether the old member of this name may still be listed, or the cluster has no master to join.
+
+    Once that is over, the node joins by the rules of `blank_disk.py`.
+    """
+    is_forgotten = not_listed(o) and (join_is_granted(o) or no_blocker(o))
+    return not (is_forgotten and evidence.committed_id(o) is not None and target_known(o))
+
+
 def was_never_committed(o: Observation) -> bool:
     """Tell whether the founding or join on this disk was certainly never committed.
 
@@ -128,7 +125,12 @@ def hold_lost_disk(o: Observation) -> Outcome:
         if not others_serve:
             return hold_old_disk(o)
     if not others_serve:
-        advice: str = steps("mount the right volume", "or start the members that have theirs; none of them serves now")
+        start_again = "only if all data is gone for good, give it a new volume too, to start again empty"
+        advice: str = steps(
+            "mount the right volume",
+            "or start the members that have theirs; none of them serves now",
+            start_again if _only_markers_are_left(o) else "",
+        )
         return holding(problem + "Nothing was done.", advice, HoldKind.BLANK_DISK)
     blocker = evidence.blocker(o)
     if blocker is None or blocker.kind is BlockerKind.WAITS:
@@ -147,6 +149,13 @@ def hold_lost_disk(o: Observation) -> Outcome:
         )
         advice = steps(_back_to_its_disk(o), rebuild)
     return holding(f"{problem}Nothing was done: {blocker.what}", advice, HoldKind.BLANK_DISK)
+
+
+def _only_markers_are_left(o: Observation) -> bool:
+    """Tell whether all members are present, and each is held because its volume has no data."""
+    holds = [peer.held for peer in evidence.others(o).values()]
+    is_everyone_held = o.store is not None and len(holds) + 1 >= o.policy.size
+    return is_everyone_held and all(hold and hold.kind is HoldKind.BLANK_DISK for hold in holds)
 
 
 def _back_to_its_disk(o: Observation) -> str:
@@ -238,16 +247,9 @@ def wait_for_forget(o: Observation) -> Outcome:
 # fmt: off
 RULES = (
     *section(broker_down,
-        Rule(229, (data_lost, not_listed, no_blocker, join_would_cost_majority), put_off_join,
-             "a join that breaks off must leave a majority"),
-        Rule(233, (data_lost, join_is_granted, not_listed, target_known), join,
-             "its old membership is forgotten: it joins as a new member"),
         Rule(235, (name_still_listed,), wait_for_forget, "its old membership has to be forgotten before it boots"),
-        Rule(236, (data_lost, not_listed, target_known, no_place_left), hold_surplus,
-             "another node has taken its place"),
-        Rule(237, (data_lost, not_listed, no_blocker, target_known, no_operation), request_join,
-             "its old membership is already forgotten: it joins as a new member"),
-        Rule(240, (data_lost,), hold_lost_disk, "a member without its data is a new node with an old name"),
+        Rule(240, (data_lost, cannot_join_yet), hold_lost_disk,
+             "a member without its data is a new node with an old name"),
         Rule(250, (blank_under_known_name,), hold_lost_disk, "the cluster still lists the old member"),
         Rule(255, (founded_under_known_name,), hold_lost_disk, "the members list this name for another disk"),
         Rule(280, (was_a_member, generations.only_redis_objects), hold_old_disk,

@@ -6,8 +6,11 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core.disk import Damage
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Marker, Silence, Stage, View
 from rmqcluster.cluster.core.operations import OperationKind, recovered_id
+from rmqcluster.cluster.rules.engine import decide
+from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import (
     AMNESIC,
@@ -15,6 +18,7 @@ from tests.support.builders.rule_builder import (
     DOWN,
     GIVEN_UP,
     ID,
+    KNOWS_ALL,
     NOW,
     READY,
     SILENT,
@@ -30,6 +34,7 @@ from tests.support.builders.rule_builder import (
     says,
     stored,
 )
+from tests.support.builders.unknowns import ignorance
 
 
 def test_105_goes_on_alone_once() -> None:
@@ -119,3 +124,32 @@ def test_148_settles_once_it_serves() -> None:
     done = fires(148, recovering(READY, "op-1", "op-1/2"), act.Perform)
 
     assert done.actions[0].part == 3  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize(
+    ("changes", "evidence"),
+    [
+        (
+            {"disk": replace(KNOWS_ALL, generation=5), "store": stored(operation=GIVEN_UP, generations={A: 90})},
+            ("disk.generation", f"store.generations.{A}"),
+        ),
+        ({"disk": replace(KNOWS_ALL, damage=Damage("a log is too short", "it is suspect"))}, ("disk.damage",)),
+    ],
+    ids=["an old copy", "damaged"],
+)
+def test_141_refuses_for_a_disk_that_is_held(changes, evidence):
+    """Its record would keep the operator from accepting that disk.
+
+    Only a lack of the evidence itself lets the recovery go on. That is the state of a sound disk after a loss of Redis.
+    """
+    o = recovering(DOWN, **changes)
+
+    (refusal,) = decide(MEMBER_RULES, o).actions
+
+    assert refusal.outcome == "refused"
+    assert "accepted first" in refusal.text
+    assert [case for case in ignorance(MEMBER_RULES, o) if not any(name in case for name in evidence)] == []
+
+
+def test_145_prepares_no_boot_before_the_files_are_checked():
+    fires(145, recovering(DOWN, files=None))
