@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from rmqcluster.base.amounts import mebibytes
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config import table
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
@@ -106,7 +107,7 @@ class DataMove:
         needed_bytes = self.source.size_bytes() * (1 + SPARE_SHARE) - self.target.size_bytes()
         if needed_bytes > (free_bytes := shutil.disk_usage(nearest).free):
             yield (
-                f"its data needs {needed_bytes / 2**20:,.0f} MiB in {target}, where {free_bytes / 2**20:,.0f} MiB "
+                f"its data needs {mebibytes(needed_bytes)} in {target}, where {mebibytes(free_bytes)} "
                 "are free. Mount the new disk, or make room"
             )
 

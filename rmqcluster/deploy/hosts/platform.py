@@ -9,6 +9,7 @@ import secrets
 from collections.abc import Sequence
 from dataclasses import replace
 
+from rmqcluster.base.amounts import mebibytes
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.process import programs
@@ -136,7 +137,7 @@ class HostsPlatform:
             self.moves.copy_ahead(name, say)
             return
         while left_bytes := fleet.hosts[name].call("copy_ahead", fleet.identity(name)):
-            say(f"{left_bytes / 2**20:,.0f} MiB are left to copy")
+            say(f"{mebibytes(left_bytes)} are left to copy")
 
     def deploy(self, names: Sequence[str]) -> None:
         fleet = self._fleet

@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from enum import StrEnum, auto
 from typing import Any
 
+from rmqcluster.base.amounts import mebibytes
+
 SPARE_SHARE = 0.1  # of the data's size, for what arrives during the copy
 
 
@@ -74,7 +76,7 @@ def refusals(copies: Mapping[str, DataCopy], target: str) -> Iterator[str]:
     needed_bytes = copies[source].size_bytes * (1 + SPARE_SHARE) - arrival.size_bytes
     if needed_bytes > arrival.free_bytes:
         yield (
-            f"its data needs {needed_bytes / 2**20:,.0f} MiB on {target}, where {arrival.free_bytes / 2**20:,.0f} MiB "
+            f"its data needs {mebibytes(needed_bytes)} on {target}, where {mebibytes(arrival.free_bytes)} "
             "are free. Make room there"
         )
 

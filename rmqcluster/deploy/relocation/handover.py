@@ -13,6 +13,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster.base.amounts import mebibytes
 from rmqcluster.base.atomic import sync_directory
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.settings import Settings
@@ -103,7 +104,7 @@ def _copy(settings: Settings, channel: Channel, say: Say, *, is_stopped: bool) -
     for left_bytes in mirror.update(_directory(settings), RemoteMirror(channel), is_stopped=is_stopped):
         if time.monotonic() - said_at >= PROGRESS_SECONDS:
             said_at = time.monotonic()
-            say(f"{left_bytes / 2**20:,.0f} MiB are left to copy")
+            say(f"{mebibytes(left_bytes)} are left to copy")
 
 
 def receive(settings: Settings, channel: Channel) -> None:

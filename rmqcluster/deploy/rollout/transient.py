@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from rmqcluster.deploy.rollout import definitions
 from rmqcluster.deploy.rollout.model import Consent, RolloutPlan
 
 
@@ -13,7 +12,7 @@ def with_losses(plan: RolloutPlan, member: str, queues: Sequence[Mapping[str, An
     if queues is None:
         lines = ["its transient messages could not be counted, and any that it has are lost"]
     else:
-        lines = definitions.discard_lines([{**queue, "text": _in_words(queue)} for queue in queues])
+        lines = [_in_words(queue) for queue in sorted(queues, key=lambda queue: -queue["messages"])]
     if not lines:
         return plan
     steps = tuple(

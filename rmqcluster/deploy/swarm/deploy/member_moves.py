@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from rmqcluster.base.amounts import mebibytes
 from rmqcluster.base.commands import BUILD_UP, shell_word
 from rmqcluster.base.text import Say
 from rmqcluster.deploy.relocation import copies, transfer
@@ -218,7 +219,7 @@ def _unusable(absent: Sequence[Node], present_host: str) -> Iterator[str]:
 
 def _findings(data: MemberData, holder: Node, target: Node, copy: DataCopy) -> RolloutPlan:
     name = data.service.name
-    size = f"{copy.size_bytes / 2**20:,.0f} MiB"
+    size = mebibytes(copy.size_bytes)
     return RolloutPlan(
         differences=(f"{name}: moves from {holder.name} to {target.name}, with all its data ({size})",),
         afterwards=(f"Afterwards: {name} has its ports on {target.name}, and its data is removed from {holder.name}.",),
