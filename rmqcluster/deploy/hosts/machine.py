@@ -45,7 +45,7 @@ from rmqcluster.deploy.hosts.transfer_process import TransferProcess
 from rmqcluster.deploy.relocation import handover
 from rmqcluster.deploy.relocation.copies import Role
 from rmqcluster.deploy.relocation.data_directory import MARK, delete
-from rmqcluster.deploy.relocation.transfer import Progress
+from rmqcluster.deploy.relocation.transfer import MoveProgress
 from rmqcluster.errors import ConfigurationError, NotRunning
 
 REDIS_START_SECONDS = 30.0
@@ -146,8 +146,8 @@ class Machine(NetworkRequests):
             arguments = [*arguments, str(key_file)]
         self._transfer = self._resources.enter_context(TransferProcess(move.present, move.owner, arguments))
 
-    def transfer_progress(self) -> Progress:
-        return self._transfer.progress() if self._transfer else Progress(1, "the connection to it was lost")
+    def transfer_progress(self) -> MoveProgress:
+        return self._transfer.progress() if self._transfer else MoveProgress(1, "the connection to it was lost")
 
     def end_transfer(self) -> None:
         if self._transfer:

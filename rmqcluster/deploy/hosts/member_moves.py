@@ -18,7 +18,7 @@ from rmqcluster.deploy.hosts.project import REDIS_ON
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.relocation import copies, transfer
 from rmqcluster.deploy.relocation.copies import Role
-from rmqcluster.deploy.relocation.transfer import Action, Progress, Route
+from rmqcluster.deploy.relocation.transfer import MoveAction, MoveProgress, MoveRoute
 from rmqcluster.errors import CommandFailed, PlatformUnavailable
 
 
@@ -29,16 +29,16 @@ class _SshEnd:
     identity: dict[str, str]
 
     @contextmanager
-    def running(self, arguments: Sequence[str], key: bytes) -> Iterator[Callable[[], Progress]]:
+    def running(self, arguments: Sequence[str], key: bytes) -> Iterator[Callable[[], MoveProgress]]:
         self.host.call("start_transfer", self.identity, arguments, key)
         try:
-            yield lambda: Progress(**self.host.call("transfer_progress"))
+            yield lambda: MoveProgress(**self.host.call("transfer_progress"))
         finally:
             with suppress(PlatformUnavailable):  # it ends with its agent
                 self.host.call("end_transfer")
 
 
-class MemberMoves:
+class SshMoves:
     """The moves that the fleet's hosts call for, of which there are usually none."""
 
     def __init__(self, fleet: HostFleet, say: Say) -> None:
@@ -127,7 +127,7 @@ class MemberMoves:
             holder = fleet.holder(member)
             facts = fleet.facts[holder]
             if facts.data.role is Role.ARRIVING and facts.data.token:
-                transfer.run(self._end(holder), Action.RELEASE, facts.data.token)
+                transfer.run(self._end(holder), MoveAction.RELEASE, facts.data.token)
             if holder != member:
                 stop = partial(fleet.hosts[holder].call, "stop", layout.UNIT)
                 start = partial(fleet.hosts[holder].call, "restart", new_revision())
@@ -156,7 +156,7 @@ class MemberMoves:
             for origin in fleet.origins(member):
                 if fleet.facts[member].data.role is not Role.UNMARKED or fleet.holder(member) != member:
                     raise CommandFailed(f"{member} has not finished its move. Type:  {UP}")
-                transfer.run(self._end(origin), Action.DISCARD)
+                transfer.run(self._end(origin), MoveAction.DISCARD)
                 for unit in (layout.UNIT, layout.REDIS_UNIT):
                     fleet.hosts[origin].call("stop", unit)
                 fleet.call_with_identity([origin], "remove_belongings")
@@ -186,7 +186,7 @@ class MemberMoves:
         if blocked := [str(port) for port, answer in zip(ports, answers, strict=True) if answer == "silent"]:
             yield f"{route.source.name} cannot reach TCP ports {', '.join(blocked)} of {target}. Open them there"
 
-    def _route(self, member: str) -> Route:
+    def _route(self, member: str) -> MoveRoute:
         """Return the way from the holder. It uses the broker's port, which the firewall has open and is free there."""
         fleet = self._fleet
         holder = fleet.holder(member)
@@ -194,7 +194,7 @@ class MemberMoves:
         if self._is_alias(address):  # the member is going back, and that name still means its present host
             address = fleet.hosts[member].call("own_address", fleet.facts[holder].host_name)
         port = firewall.dist_port(Reader(fleet.project.member_settings, None, lenient=True))
-        return Route(self._end(holder), self._end(member), address, port)
+        return MoveRoute(self._end(holder), self._end(member), address, port)
 
     def _is_alias(self, name: str) -> bool:
         return any(name in facts.aliases for facts in self._fleet.facts.values())

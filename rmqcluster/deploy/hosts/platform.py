@@ -20,7 +20,7 @@ from rmqcluster.cluster.core.logins import AMQP, AMQPS
 from rmqcluster.deploy.hosts import layout, redis_service, ssh
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
 from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel, place_name
-from rmqcluster.deploy.hosts.member_moves import MemberMoves
+from rmqcluster.deploy.hosts.member_moves import SshMoves
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.hosts.wanted import WantedHosts
 from rmqcluster.deploy.rollout import renewal
@@ -46,7 +46,7 @@ class HostsPlatform:
         self._wanted = wanted
         self._ordered: set[str] = set()  # the revisions that this command has given to members
         self._has_switched_cookie = False
-        self.moves = MemberMoves(fleet, say)
+        self.moves = SshMoves(fleet, say)
 
     def commit(self) -> None:
         """Record the hosts as this cluster's, once the operator has agreed, so that a later command finds them all."""

@@ -13,7 +13,7 @@ from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.privileges import BROKER_USER
 from rmqcluster.deploy.hosts import layout
-from rmqcluster.deploy.relocation.transfer import Progress, python_arguments
+from rmqcluster.deploy.relocation.transfer import MoveProgress, python_arguments
 
 TAIL_BYTES = 64 * 1024
 
@@ -46,8 +46,8 @@ class TransferProcess(ExitStack):
         )
         self.callback(self._process.kill)
 
-    def progress(self) -> Progress:
+    def progress(self) -> MoveProgress:
         code = self._process.poll()
         descriptor = self._output.fileno()
         tail = os.pread(descriptor, TAIL_BYTES, max(0, os.fstat(descriptor).st_size - TAIL_BYTES))
-        return Progress(code, tail.decode(errors="replace").strip().rpartition("\n")[2])
+        return MoveProgress(code, tail.decode(errors="replace").strip().rpartition("\n")[2])

@@ -14,7 +14,7 @@ from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.relocation import channel, handover
-from rmqcluster.deploy.relocation.transfer import DONE, Action
+from rmqcluster.deploy.relocation.transfer import DONE, MoveAction
 from rmqcluster.errors import ExitCode, RmqclusterError
 
 NICENESS = 10  # beside a running broker
@@ -25,23 +25,23 @@ def _say(line: str) -> None:
     sys.stdout.flush()
 
 
-def _act(settings: Settings, action: Action, arguments: Sequence[str]) -> str:
+def _act(settings: Settings, action: MoveAction, arguments: Sequence[str]) -> str:
     """Carry out the action, and return its last line."""
     match action, arguments:
-        case Action.INSPECT, []:
+        case MoveAction.INSPECT, []:
             return json.dumps(asdict(handover.inspect(settings)))
-        case Action.RELEASE, [token]:
+        case MoveAction.RELEASE, [token]:
             handover.release(settings, token)
-        case Action.DISCARD, []:
+        case MoveAction.DISCARD, []:
             handover.discard(settings)
-        case Action.RECEIVE, [host, port, key_file]:
+        case MoveAction.RECEIVE, [host, port, key_file]:
             with channel.accepted(host, int(port), key_file) as sender:
                 handover.receive(settings, sender)
-        case Action.SEND_AHEAD, [host, port, key_file]:
+        case MoveAction.SEND_AHEAD, [host, port, key_file]:
             os.nice(NICENESS)
             with channel.connected(host, int(port), key_file) as receiver:
                 handover.send_ahead(settings, receiver, _say)
-        case Action.HAND_OVER, [host, port, key_file]:
+        case MoveAction.HAND_OVER, [host, port, key_file]:
             with channel.connected(host, int(port), key_file) as receiver:
                 handover.hand_over(settings, receiver, _say)
         case _:
@@ -51,7 +51,7 @@ def _act(settings: Settings, action: Action, arguments: Sequence[str]) -> str:
 
 def main(identity: str, action: str, *arguments: str) -> int:
     try:
-        _say(_act(load(parse_json(identity), None, role="client"), Action(action), arguments))
+        _say(_act(load(parse_json(identity), None, role="client"), MoveAction(action), arguments))
     except (RmqclusterError, OSError, ValueError) as error:
         _say(" ".join(str(error).split()))
         return ExitCode.DEGRADED

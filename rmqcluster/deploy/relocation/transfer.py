@@ -1,4 +1,4 @@
-"""Runs the ends of a move on their hosts, from the operator's machine. A platform provides each `End`."""
+"""Runs the ends of a move on their hosts, from the operator's machine. A platform provides each `MoveEnd`."""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -21,7 +21,7 @@ STALL_SECONDS = 900.0  # longer than the ends wait for each other, since they kn
 FAILURE_SECONDS = 3.0  # for the other end to fail too, which may name the cause
 
 
-class Action(StrEnum):
+class MoveAction(StrEnum):
     """What the program does on a host."""
 
     INSPECT = auto()
@@ -33,20 +33,20 @@ class Action(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
+class MoveProgress:
     """The state of the program on one host."""
 
     code: int | None = None  # None while it runs
     last_line: str = ""
 
 
-class End(Protocol):
+class MoveEnd(Protocol):
     """One host, on which the program can run with the member's data."""
 
     @property
     def name(self) -> str: ...
 
-    def running(self, arguments: Sequence[str], key: bytes) -> AbstractContextManager[Callable[[], Progress]]:
+    def running(self, arguments: Sequence[str], key: bytes) -> AbstractContextManager[Callable[[], MoveProgress]]:
         """Start the program, yield a function that reports on it, and end it afterwards.
 
         Unless `key` is empty, the name of a file with it is added to the arguments.
@@ -54,11 +54,11 @@ class End(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Route:
+class MoveRoute:
     """The way of the data. The sender connects to `address`, and the receiver listens on all of its addresses."""
 
-    source: End
-    target: End
+    source: MoveEnd
+    target: MoveEnd
     address: str
     port: int
 
@@ -68,31 +68,31 @@ def python_arguments(identity: Mapping[str, str], arguments: Sequence[str]) -> l
     return ["-m", MODULE, json.dumps(identity), *arguments]
 
 
-def run(end: End, action: Action, *arguments: str) -> str:
+def run(end: MoveEnd, action: MoveAction, *arguments: str) -> str:
     """Run the program on one host, and return its last line. Raises CommandFailed."""
     with end.running((action, *arguments), b"") as report:
         return _follow({end.name: report}, lambda _: None)[end.name].last_line
 
 
-def inspect(end: End) -> DataCopy:
+def inspect(end: MoveEnd) -> DataCopy:
     """Return what a host has of the member's data. Raises CommandFailed."""
-    line = run(end, Action.INSPECT)
+    line = run(end, MoveAction.INSPECT)
     try:
         return DataCopy.from_json(parse_json(line))
     except (ValueError, KeyError, TypeError):
         raise CommandFailed(f"{end.name}: its report did not arrive. Try again") from None
 
 
-def send_ahead(route: Route, member: str, say: Say) -> None:
+def send_ahead(route: MoveRoute, member: str, say: Say) -> None:
     """Copy the data of a member that serves, and pass the progress to `say`. Raises CommandFailed."""
     say(f"copying its data to the host {route.target.name}, while it serves")
     try:
-        _send(route, Action.SEND_AHEAD, say)
+        _send(route, MoveAction.SEND_AHEAD, say)
     except CommandFailed as error:
         raise _failure(member, error, "It was not stopped") from error
 
 
-def hand_over(route: Route, member: str, stop: Callable[[], object], start: Callable[[], object], say: Say) -> None:
+def hand_over(route: MoveRoute, member: str, stop: Callable[[], object], start: Callable[[], object], say: Say) -> None:
     """Stop a member, copy the rest of its data, and make that the valid copy. Raises CommandFailed.
 
     If that fails or is interrupted, it calls `start` to start the member where it was. That is always safe, because
@@ -109,7 +109,7 @@ def hand_over(route: Route, member: str, stop: Callable[[], object], start: Call
     try:
         stop()
         say(f"  {member} is stopped for the rest of the copy")
-        _send(route, Action.HAND_OVER, lambda progress: say(f"  {member}: {progress}"))
+        _send(route, MoveAction.HAND_OVER, lambda progress: say(f"  {member}: {progress}"))
     except (CommandFailed, PlatformUnavailable) as error:
         raise _failure(member, error, go_back()) from error
     except (KeyboardInterrupt, SystemExit):
@@ -123,21 +123,21 @@ def _failure(member: str, error: Exception, outcome: str) -> CommandFailed:
     return CommandFailed(f"{member} has not moved: {error}\n{outcome}. Fix that, or undo the edit. Then type:  {UP}")
 
 
-def _send(route: Route, action: Action, say: Say) -> None:
+def _send(route: MoveRoute, action: MoveAction, say: Say) -> None:
     from rmqcluster.deploy.pki import issuing  # the hosts have no `cryptography`
 
     key = issuing.new_shared_key().as_pem()
     port = str(route.port)
     with ExitStack() as ends:
-        receiver = ends.enter_context(route.target.running((Action.RECEIVE, "", port), key))
+        receiver = ends.enter_context(route.target.running((MoveAction.RECEIVE, "", port), key))
         sender = ends.enter_context(route.source.running((action, route.address, port), key))
         _follow({route.source.name: sender, route.target.name: receiver}, say)
 
 
-def _follow(reports: Mapping[str, Callable[[], Progress]], say: Say) -> dict[str, Progress]:
+def _follow(reports: Mapping[str, Callable[[], MoveProgress]], say: Say) -> dict[str, MoveProgress]:
     """Wait until the program has succeeded on all hosts, for as long as the first one reports progress."""
     first = next(iter(reports))
-    states = dict.fromkeys(reports, Progress())
+    states = dict.fromkeys(reports, MoveProgress())
     tell = changes(say)
     has_advanced = False
 

@@ -14,7 +14,7 @@ from rmqcluster.base.commands import BUILD_UP, shell_word
 from rmqcluster.base.text import Say
 from rmqcluster.deploy.relocation import copies, transfer
 from rmqcluster.deploy.relocation.copies import DataCopy
-from rmqcluster.deploy.relocation.transfer import Action, Route
+from rmqcluster.deploy.relocation.transfer import MoveAction, MoveRoute
 from rmqcluster.deploy.rollout.model import Intent, RolloutPlan
 from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.compose import stack_file
@@ -43,7 +43,7 @@ class _Move:
         return self.holder not in (None, self.target)
 
 
-class MemberMoves:
+class SwarmMoves:
     """The moves that the wanted stack calls for, of which there are usually none."""
 
     def __init__(
@@ -83,7 +83,7 @@ class MemberMoves:
         if move.findings.refusals:
             raise OperationRefused("\n".join(move.findings.refusals))
         if move.holder and move.token:
-            transfer.run(self._end(name, move.holder), Action.RELEASE, move.token)
+            transfer.run(self._end(name, move.holder), MoveAction.RELEASE, move.token)
         if move.is_due:
             scale = partial(specs.scale, self._engine, self._service(name).id)
             transfer.hand_over(self._begin(name), name, partial(scale, 0), partial(scale, 1), say)
@@ -105,13 +105,13 @@ class MemberMoves:
     def _discard(self, name: str, node: Node) -> str:
         """Delete the copy on this host, and return a line about the outcome."""
         try:
-            transfer.run(self._end(name, node), Action.DISCARD)
+            transfer.run(self._end(name, node), MoveAction.DISCARD)
         except (CommandFailed, PlatformUnavailable) as error:
             volumes = " ".join(shell_word(mount["Source"]) for mount in MemberData(self._service(name)).mounts)
             return f"{name}: a copy of its data, which cannot start, may be left in {volumes} on {error}"
         return f"{name}: its data is removed from {node.name}"
 
-    def _begin(self, name: str) -> Route:
+    def _begin(self, name: str) -> MoveRoute:
         """Record the hosts of this member's move, and return the way between them."""
         move = self._moves[name]
         assert move.holder is not None
@@ -120,7 +120,7 @@ class MemberMoves:
         hosts = sorted({*intent.moving.get(name, ()), move.holder.id, move.target.id})
         self._remember(replace(intent, moving={**intent.moving, name: hosts}))
         target = self._end(name, move.target)
-        return Route(self._end(name, move.holder), target, target.alias, PORT)
+        return MoveRoute(self._end(name, move.holder), target, target.alias, PORT)
 
     def _move(self, name: str) -> _Move:
         if name not in self._moves:

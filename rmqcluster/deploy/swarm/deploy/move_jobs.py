@@ -11,7 +11,7 @@ import docker
 
 from rmqcluster.base.config import table
 from rmqcluster.base.retry import Retry
-from rmqcluster.deploy.relocation.transfer import Progress, python_arguments
+from rmqcluster.deploy.relocation.transfer import MoveProgress, python_arguments
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import Node, Service
@@ -89,7 +89,7 @@ class JobEnd:
         return self.node.name
 
     @contextmanager
-    def running(self, arguments: Sequence[str], key: bytes) -> Iterator[Callable[[], Progress]]:
+    def running(self, arguments: Sequence[str], key: bytes) -> Iterator[Callable[[], MoveProgress]]:
         container = {
             "Image": self.image,
             "Command": ["python3"],
@@ -111,13 +111,13 @@ class JobEnd:
             job = cleanup.enter_context(containers.move_job(self.engine, self.stack, self.node.id, container, networks))
             yield lambda: self._progress(job)
 
-    def _progress(self, job: str) -> Progress:
+    def _progress(self, job: str) -> MoveProgress:
         task = next(iter(self.engine.tasks(job)), None)
         if not any(node.id == self.node.id and node.is_ready for node in self.engine.nodes()):
-            return Progress(1, "it is down, or takes no tasks")
+            return MoveProgress(1, "it is down, or takes no tasks")
         if task is None or not task.is_over:
-            return Progress(None, "".join(self.engine.logs(job, 1)) if task and task.runs else "")
+            return MoveProgress(None, "".join(self.engine.logs(job, 1)) if task and task.runs else "")
         if task.state == "rejected":
-            return Progress(1, task.words)
+            return MoveProgress(1, task.words)
         lines = Retry(containers.CODE_SECONDS, containers.POLL_SECONDS).until(lambda: self.engine.logs(job, 1))
-        return Progress(0 if task.state == "complete" else task.exit_code or 1, "".join(lines) or task.words)
+        return MoveProgress(0 if task.state == "complete" else task.exit_code or 1, "".join(lines) or task.words)

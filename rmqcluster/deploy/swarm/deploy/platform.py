@@ -42,7 +42,7 @@ from rmqcluster.deploy.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS
 from rmqcluster.deploy.swarm.compose import by_hand, stack_file
 from rmqcluster.deploy.swarm.deploy import changes, credentials, refusals, rotation
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, REDIS
-from rmqcluster.deploy.swarm.deploy.member_moves import MemberMoves
+from rmqcluster.deploy.swarm.deploy.member_moves import SwarmMoves
 from rmqcluster.deploy.swarm.deploy.up import Prepared
 from rmqcluster.deploy.swarm.engine import containers, specs
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
@@ -109,7 +109,7 @@ class SwarmPlatform:
         self._last_version = cache(partial(image_facts.last_version, engine, stack, prepared.stack if prepared else {}))
         self.deployed: set[str] = set()  # the services that this command has deployed
         self.guard: Callable[[], None] = lambda: None
-        self.moves = MemberMoves(engine, prepared, self._intent, self.remember) if prepared else None
+        self.moves = SwarmMoves(engine, prepared, self._intent, self.remember) if prepared else None
         services = engine.services(stack)
         members = [name for name in MEMBERS if name in self._wanted or name in services]
         environment = {MEMBERS_VARIABLE: ",".join(map(_node_name, members))}

@@ -10,7 +10,7 @@ import pytest
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.deploy.relocation import transfer
 from rmqcluster.deploy.relocation.copies import DataCopy, Role
-from rmqcluster.deploy.relocation.transfer import Action
+from rmqcluster.deploy.relocation.transfer import MoveAction
 from rmqcluster.deploy.swarm.compose import by_hand
 from rmqcluster.deploy.swarm.engine import containers, specs
 from rmqcluster.deploy.swarm.project.preflight import fulfils
@@ -59,7 +59,7 @@ class Volumes:
         return DataCopy(self.roles.get(end.name, Role.NOTHING), free_bytes=2**30)
 
     def _send(self, route, action, _say):
-        if action is Action.SEND_AHEAD:
+        if action is MoveAction.SEND_AHEAD:
             self.swarm.changes.append(f"copy {route.source.name} -> {route.target.name}")
             self.roles[route.target.name] = Role.ARRIVING
             return
@@ -68,7 +68,7 @@ class Volumes:
         self.roles |= {route.source.name: Role.LEFT, route.target.name: Role.UNMARKED}
 
     def run(self, end, action):
-        assert action is Action.DISCARD
+        assert action is MoveAction.DISCARD
         if self.roles[end.name] is not Role.UNMARKED:
             del self.roles[end.name]
 
