@@ -91,7 +91,11 @@ RETIRED = {
         "cluster.workload.gaps",
         "cluster.workload.words",
     ),
-    "deploy": ("deploy.swarm.project.directory", "deploy.swarm.project.wanted"),
+    "deploy": (
+        "deploy.swarm.deploy.public_certificate",
+        "deploy.swarm.project.directory",
+        "deploy.swarm.project.wanted",
+    ),
     "operate": (
         "operate.broker_restart",
         "operate.conversion.planning",

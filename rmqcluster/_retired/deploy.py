@@ -4,9 +4,13 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from rmqcluster.broker.conf.haproxy import configuration
+from rmqcluster.deploy.pki import provided
 from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.project.directory import usual_proxy
 
+CA = provided.PUBLIC_CA
+CERT = provided.PUBLIC_CERT
+KEY = provided.PUBLIC_KEY
 STREAM_PLUGINS = {"rabbitmq_stream", "rabbitmq_stream_management"}
 
 

@@ -15,10 +15,6 @@ from rmqcluster.deploy.swarm.facts import BROKER_ROLE, Service
 from rmqcluster.deploy.swarm.project.tls_stages import PUBLIC, PUBLIC_NAMES, STAGE_LABEL, TlsSetup, having_role
 from rmqcluster.deploy.swarm.project.wanted import Project
 
-CA = provided.PUBLIC_CA
-CERT = provided.PUBLIC_CERT
-KEY = provided.PUBLIC_KEY
-
 
 def pem_file(project: Project, variable: str) -> Path:
     """Return the path that a variable names. Raises ConfigurationError if it holds PEM content instead of a path."""
