@@ -9,7 +9,7 @@ from rmqcluster.deploy.rollout.model import COOKIE, Intent, Underway
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.survey import Survey
 from rmqcluster.errors import Busy, PlatformUnavailable
-from tests.deploy.hosts.mock_hosts import REDIS, THREE
+from tests.deploy.hosts.mock_hosts import HOSTS, REDIS, THREE
 
 pytestmark = pytest.mark.ci
 
@@ -25,7 +25,7 @@ def test_a_new_cluster_is_deployed_at_once_and_is_then_up_to_date(fresh):
     host = fresh.hosts["mq2"]
     host.write("/var/lib/rabbitmq/.erlang.cookie", "the package's")
     assert fresh.steps() == [f"deploy mq1 mq2 mq3 {REDIS}"]
-    assert not host.path("/etc").exists()
+    assert {file.name: file.read_text() for file in host.path("/etc").iterdir()} == {"hosts": HOSTS}
 
     fresh.roll_out()
 
