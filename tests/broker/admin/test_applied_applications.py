@@ -16,7 +16,7 @@ from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf.operator_files import provisioned
 from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from tests.broker.admin.test_broker_provision import Broker
+from tests.broker.admin.mock_broker import Broker
 from tests.support.builders.broker_given import DEFINITIONS, SETTINGS
 
 OLD = {"MQ_APP1_USER": "app1", "MQ_APP1_PASS": "canary-old"}

@@ -9,7 +9,7 @@ from rmqcluster.deploy.hosts import alias_service, aliases, layout, preflight
 from rmqcluster.deploy.hosts.project import members
 from rmqcluster.errors import CommandFailed
 from tests.deploy.hosts.mock_hosts import HOSTS, REDIS, THREE, serving
-from tests.deploy.relocation.test_handover import free_port
+from tests.support.redis_server import free_port
 
 DATA = "/var/lib/rabbitmq/mnesia"
 MESSAGES = f"{DATA}/rabbit@mq1/msg_stores/0.rdq"

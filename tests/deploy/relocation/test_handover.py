@@ -1,7 +1,6 @@
 """Wherever a handover breaks off, at most one copy can start, and the valid one is known."""
 
 import itertools
-import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
@@ -15,6 +14,7 @@ from rmqcluster.deploy.pki.issuing import new_shared_key
 from rmqcluster.deploy.relocation import channel, copies, handover
 from rmqcluster.deploy.relocation.copies import DataCopy, Role
 from rmqcluster.errors import IdentityRefused, OperationRefused
+from tests.support.redis_server import free_port
 
 NODE = "rabbit@mq1"
 MESSAGES = f"{NODE}/msg_stores/0.rdq"
@@ -87,11 +87,6 @@ def dying(method, counter, limit):
         return method(*words, **content)
 
     return call
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
 
 
 @pytest.fixture
