@@ -53,6 +53,7 @@ def follow(world: World, by_hand: Steps | None = None, decline: tuple[str, ...] 
     unadvised = world.state.operation.id if world.state.operation else None  # it was asked for before any advice
     since = world.kernel.now
     while (shown := status(world)).verdict is not Verdict.HEALTHY or shown.operation:
+        deadline = max(deadline, world.copies_of_replicas.advanced_at + STEP_SECONDS)
         assert world.kernel.now < deadline, f"the advice leads nowhere after {taken}:\n{status_text(shown)}"
         advised = [words for words in _steps(shown, by_hand) if not words.startswith(READ_ONLY + decline)]
         first = next((words for words in advised if words not in taken), None)

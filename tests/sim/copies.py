@@ -36,6 +36,10 @@ class Copies:
             self._begun_since_healing.add((queue.name, node))
         queue.lacking_bytes[node] = queue.size_bytes
 
+    def allow_again(self) -> None:
+        """A fault strikes after the healing, so every copy may begin once more."""
+        self._begun_since_healing.clear()
+
     def advance(self, cluster: "Cluster", seconds: float) -> None:
         """All copies share one link, over which the large queues take `copy_seconds`."""
         world = self._world

@@ -97,3 +97,13 @@ def test_no_member_steps_aside_beside_one_that_has_just_started_on_a_stalling_ho
 
     assert not result.failure, result
     assert any("n3#4" in line and "broker ready" in line for line in result.lines), result
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [5203147, 5203447], ids=["they outlast the operator's wait", "they begin again"])
+def test_long_copies_follow_the_recovery_from_a_lost_majority(seed: int) -> None:
+    result = run_seed(seed, tracing=True)
+
+    assert not result.failure, result
+    assert result.options.copy_seconds
+    assert any("recover --from" in line for line in result.lines), result

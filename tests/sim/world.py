@@ -559,6 +559,7 @@ class World:
     def lose_majority(self) -> None:
         """All die at once, and most volumes come back empty, or all."""
         lost = self.random.sample(self.names, self.random.randint(self.policy.majority, len(self.names)))
+        self.copies_of_replicas.allow_again()
         for node in self.names:
             self.processes[node].kill()
             if node in lost:
