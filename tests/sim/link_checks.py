@@ -47,6 +47,7 @@ class LinkChecker:
         self._obstacles_since: dict[tuple[str, str], float] = {}  # by member and obstacle
         self._due_since: dict[str, float] = {}
         self._up_since: dict[str, float] = {}
+        self._heard_since: dict[str, float] = {}  # by member that is up, and that the others can tell from a dead one
         self._pause_read_seconds = 0.0  # how long the pause that Redis last showed could be read there
         if world.options.measures_links:
             world.kernel.after(LOOK_SECONDS, self._look)
@@ -64,9 +65,9 @@ class LinkChecker:
         if action.kind in (*OWN_OPERATIONS, *RESTARTS):
             return
         named_before = self._world.kernel.now - NAMED_SECONDS
-        up = {node for node, since in self._up_since.items() if since < named_before}
+        heard = {node for node, since in self._heard_since.items() if since < named_before}
         for fault in self._world.links.active:
-            if self._limps(fault) and fault.began_at < named_before and any(link <= up for link in fault.links):
+            if self._limps(fault) and fault.began_at < named_before and any(link <= heard for link in fault.links):
                 raise Violation("J2", f"{process.instance} begins to {action.kind} across {fault.kind}")
 
     def back_off_seconds(self) -> float:
@@ -138,6 +139,8 @@ class LinkChecker:
             is_paused = world.state.seconds_left(world.state.keys.paused) is not None
             self._pause_read_seconds = self._pause_read_seconds + LOOK_SECONDS if is_paused else 0.0
         self._up_since = {node: self._up_since.get(node, now) for node in world.names if self._is_up(node)}
+        heard = (node for node in self._up_since if not world.links.silences(node))
+        self._heard_since = {node: self._heard_since.get(node, now) for node in heard}
         obstacles = [(node, obstacle) for node in world.names for obstacle, _ in self._obstacles(node)]
         self._obstacles_since = {key: self._obstacles_since.get(key, now) for key in obstacles}
         duties = list(self._duties())

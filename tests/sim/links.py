@@ -99,6 +99,11 @@ class Links:
     def loses_reports(self, node: str, peer: str) -> bool:
         return any(effect.loses_reports for effect in self._effects(node, peer))
 
+    def silences(self, node: str) -> bool:
+        """Tell whether nothing of this member reaches Redis or any peer, as if its host were dead."""
+        peers = (peer for peer in self._world.names if peer != node)
+        return self.loses_large(node, REDIS) and not any(self.round_trip_chance(node, peer, 0) for peer in peers)
+
     def fails_redis_call(self, node: str) -> bool:
         """Draw whether a call times out. TCP hides a loss unless it hits three times in a row."""
         if not self.active:

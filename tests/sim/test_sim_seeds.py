@@ -107,3 +107,10 @@ def test_long_copies_follow_the_recovery_from_a_lost_majority(seed: int) -> None
     assert not result.failure, result
     assert result.options.copy_seconds
     assert any("recover --from" in line for line in result.lines), result
+
+
+def test_leaders_are_spread_beside_a_member_whose_bad_link_is_hidden_by_a_complete_cut() -> None:
+    result = run_seed(5210073, tracing=True)
+
+    assert not result.failure, result
+    assert any("LOST rabbit@n3" in line for line in result.lines), result
