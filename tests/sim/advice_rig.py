@@ -81,6 +81,7 @@ def follow_to_the_end(world: World) -> None:
     by_hand = {
         "a new volume too": lambda: _give_new_volumes(world),
         "whose data is given up too": lambda: _stop_other_survivors(world),
+        "and continue from the sound files": lambda: _stop_other_survivors(world),
         "restart it": lambda: _restart(world, world.names),
         "delete those queues": lambda: _delete_lost_queues(world),
         "remove the obstacle": lambda: _delete_lost_queues(world),
@@ -103,7 +104,8 @@ def _stop_other_survivors(world: World) -> None:
     """They are started again once the recovery has given the cluster its new id."""
     cluster = judge.serving_cluster(world)
     old_id = cluster.founding_id
-    _, *others = sorted(judge.sound_members(world, cluster))
+    advised = next(words for words in _steps(status(world), {}) if words.startswith("recover --from"))
+    others = sorted(judge.sound_members(world, cluster) - set(advised.split()))
     for node in others:
         world.processes[node].kill()
 

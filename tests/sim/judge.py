@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from rmqcluster.cluster.core.model import BrokerPhase, Stage
 from tests.sim.brokers import Cluster, SimDisk
 from tests.sim.link_checks import is_aside
+from tests.sim.tables import KHEPRI
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -37,7 +38,20 @@ def has_lost_majority(world: "World") -> bool:
     cluster = serving_cluster(world)
     if cluster is None:
         return False
-    return cluster.is_half_recovered or 2 * len(sound_members(world, cluster)) <= len(cluster.members)
+    witnesses = sound_members(world, cluster) - _unrecorded_joiners(world, cluster)
+    return cluster.is_half_recovered or 2 * len(witnesses) <= len(cluster.members)
+
+
+def _unrecorded_joiners(world: "World", cluster: Cluster) -> set[str]:
+    """The members whose join is on no disk's marker, while no broker has Mnesia's tables.
+
+    Such a node may have joined after the others had died, so it does not show that their tables are the newest.
+    """
+    if world.options.version == KHEPRI or any(broker.loaded and broker.has_tables for broker in world.brokers()):
+        return set()
+    markers = {node: world.disks[node].marker for node in sound_members(world, cluster)}
+    recorded = {node for marker in markers.values() if marker is not None for node in marker.members}
+    return {node for node, marker in markers.items() if marker is not None and marker.stage is Stage.JOINING} - recorded
 
 
 def pending_decision(world: "World", node: str) -> str:
