@@ -37,6 +37,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (4300675, ("n4#", "[444]")),
         (4400171, ("n1#1", "ends prepare_stop")),
         (5000063, ("n1#", "load tables")),
+        (5222977, ("n3#", "DO: stop rabbit@n1, and continue")),
     ],
     ids=[
         "three of five disks are lost",
@@ -52,6 +53,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a fourth member waits for one that is held",
         "a supervisor is frozen past the deadline of its stop",
         "the power fails before any member has seen a joiner",
+        "only such a joiner would make a majority of the disks",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

@@ -9,7 +9,7 @@ evidence is missing, and does not prove the opposite. Time limits are derived fr
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from rmqcluster.cluster.core.generations import is_current
 from rmqcluster.cluster.core.model import (
@@ -72,6 +72,19 @@ def same_cluster(o: Observation, node: str) -> bool:
         # A joiner's marker only names the cluster that it meant to join. It may have arrived in another one.
         own_id = committed_id(o) or own_id
     return their_id is None or own_id is None or their_id == own_id
+
+
+def newcomers(peers: Mapping[str, Announcement], cluster_id: str | None, listed: Collection[str]) -> frozenset[str]:
+    """Return the `peers` that may have sound data of the cluster, and are neither held nor among the `listed` members.
+
+    They have joined since that list was recorded, so their data may be newer than that of the disk that has the list.
+    """
+    return frozenset(
+        node
+        for node, peer in peers.items()
+        if node not in listed and (cluster_id is None or peer.cluster_id in (None, cluster_id))
+        if peer.disk in (DiskKind.DATA, DiskKind.UNCOMMITTED) and not peer.damage and peer.held is None
+    )
 
 
 @once

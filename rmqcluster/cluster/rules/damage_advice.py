@@ -56,7 +56,9 @@ def _recover(o: Observation, sound: list[str]) -> Advice:
     """Advise continuing alone from one of the `sound` members, preferably one that no other member has outlived."""
     outlived = {node for missed in missed_by(o).values() for node in missed or ()}
     source = min(sound, key=lambda node: (node in outlived, node))
-    other_members = ", ".join(node for node in sound if node != source)
+    peers = evidence.others(o)
+    present = {*sound, *evidence.newcomers(peers, o.disk.cluster_id, peers[source].listed)}
+    other_members = ", ".join(sorted(present - {source}))
     stop_first = f"stop {other_members}, and " if other_members else ""
     warning = " It was away, and LACKS what was confirmed since." if source in outlived else ""
     return Advice(

@@ -100,11 +100,9 @@ def objections(o: Observation) -> tuple[str, ...]:
         view.sees_majority() and len(view.members) > 1 for view in views
     )
     unnamed = [f"{node} was not named as lost (--lost {node})" for node in sorted(listed - lost(o) - {o.me})]
-    announcing = [
-        f"{node} announces itself"
-        for node in sorted(lost(o) & evidence.others(o).keys())
-        if not has_blank_disk(o, node)
-    ]
+    peers = evidence.others(o)
+    present = (lost(o) & peers.keys()) | evidence.newcomers(peers, o.disk.cluster_id, listed)
+    announcing = [f"{node} announces itself" for node in sorted(present) if not has_blank_disk(o, node)]
     answers = o.silence.answers if o.silence is not None else ()
     return (*(["a majority of the members is serving"] if majority_serves else []), *unnamed, *answers, *announcing)
 

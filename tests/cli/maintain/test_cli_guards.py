@@ -311,6 +311,26 @@ def test_recover_neither_keeps_a_damaged_disk_nor_counts_it_towards_a_majority()
     assert guards.recover(cluster(b=DAMAGED), Verdict.UNAVAILABLE, A).startswith(f"{A}, {C} are present with")
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_refused"),
+    [
+        ({}, True),
+        ({"disk": DiskKind.UNCOMMITTED}, True),
+        ({"cluster_id": None}, True),
+        ({"disk": DiskKind.BLANK}, False),
+        ({"cluster_id": "another"}, False),
+        ({"held": Hold(FORGOTTEN, kind=HoldKind.FORGOTTEN)}, False),
+        (DAMAGED, False),
+    ],
+)
+def test_recover_is_refused_beside_a_disk_that_has_joined_while_the_survivor_was_away(changes, is_refused) -> None:
+    booting = {"broker": BrokerPhase.STARTING, "view": None, "mutual": False}
+    view = without(cluster(5, a=booting | {"listed": frozenset({A, B, C})}, e=booting | changes), B, C, D)
+
+    refusal = f"{E} is not lost, its disk is present: stop it first if it is to be given up as well"
+    assert guards.recover(view, Verdict.UNAVAILABLE, A) == (refusal if is_refused else None)
+
+
 def test_a_foreign_volume_is_replaced_only_while_its_broker_is_down_and_it_has_a_place() -> None:
     def refusal(size: int, broker: BrokerPhase) -> str | None:
         foreign = replace(said(C, (A, B, C), broker=broker), held=Hold("FOREIGN", kind=HoldKind.FOREIGN))

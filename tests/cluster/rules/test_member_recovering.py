@@ -50,6 +50,10 @@ OBJECTIONS = {
     "its own broker serves": {"view": TOGETHER, "silence": None},
     "one answers": {"silence": Silence(frozenset({B, C}), NOW, NOW, (f"{B} answers at b:15680",))},
     "one boots": {"store": stored(says(B, disk=DiskKind.DATA, broker=STARTING), operation=GIVEN_UP), "silence": None},
+    "one has joined since": {
+        "store": stored(says("rabbit@d", disk=DiskKind.DATA, broker=STARTING, cluster_id=ID), operation=GIVEN_UP),
+        "silence": None,
+    },
     "one was not named": {"store": stored(operation=replace(GIVEN_UP, lost=frozenset({B})))},
     "nobody was named": {"store": stored(operation=replace(GIVEN_UP, lost=None))},
     "nobody knows the members": {"disk": DATA, "view": None},
