@@ -2,6 +2,7 @@
 
 import math
 import random
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from rmqcluster.cluster.core.actions import (
@@ -498,10 +499,14 @@ class World:
             self.kernel.after(fault.seconds, lambda: setattr(process, fault.kind, False))
         elif fault.kind == "kill_at_call":
             self.start_later(node, 20.0)
-            process.plan(process.calls + fault.calls, lambda: self._kill_here(process, fault.seconds))
+            self._at_call(process, fault.calls, lambda: self._kill_here(process, fault.seconds))
         else:
             assert fault.kind == "pause_at_call", fault.kind
-            process.plan(process.calls + fault.calls, lambda: process.stop_here(fault.seconds, fault.broker_too))
+            self._at_call(process, fault.calls, lambda: process.stop_here(fault.seconds, fault.broker_too))
+
+    def _at_call(self, process: SimProcess, calls: int, strike: Callable[[], None]) -> None:
+        """Strike after so many more port calls, unless the faults have ended by then."""
+        process.plan(process.calls + calls, lambda: None if self.healing else strike())
 
     def _strike_disk(self, fault: Fault, node: str) -> None:
         if fault.kind == "disk_stalls":
@@ -552,9 +557,8 @@ class World:
             process.stop_here(fault.seconds + 10.0, fault.broker_too)
 
     def _kill_here(self, process: SimProcess, down_seconds: float) -> None:
-        if not self.healing:
-            self.start_later(process.node, down_seconds)
-            process.kill_here()
+        self.start_later(process.node, down_seconds)
+        process.kill_here()
 
     def lose_majority(self) -> None:
         """All die at once, and most volumes come back empty, or all."""
