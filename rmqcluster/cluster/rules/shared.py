@@ -54,10 +54,13 @@ def owner_proven_dead(o: Observation) -> bool:
     """Tell whether the owner of this node name counts as dead.
 
     It does if it held this volume's lock before this process, or has been silent for two heartbeat intervals.
+    The time since the last reading of Redis does not count, because the owner may have sent heartbeats in it.
     """
-    owner = o.store.owner if o.store else None
-    is_silent = o.waited(o.owner_moved_at, 2 * o.policy.heartbeat_seconds)
-    return owner is not None and (owner.instance == o.predecessor or is_silent)
+    if o.store is None or o.store.owner is None:
+        return False
+    unwatched_seconds = o.now - o.store.at
+    is_silent = o.waited(o.owner_moved_at, 2 * o.policy.heartbeat_seconds + unwatched_seconds)
+    return o.store.owner.instance == o.predecessor or is_silent
 
 
 def not_listed(o: Observation) -> bool:

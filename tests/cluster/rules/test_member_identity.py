@@ -51,6 +51,13 @@ def test_230_watches_before_it_judges() -> None:
     fires(230, owned(owner_moves=1))
 
 
+def test_230_does_not_take_the_age_of_its_reading_for_silence() -> None:
+    """230: the owner may have sent heartbeats since Redis was last read."""
+    watching = replace(owned(), owner_moved_at=NOW - 10.0)
+
+    fires(230, replace(watching, store=replace(watching.store, at=NOW - 0.5)))
+
+
 def test_268_puts_foreign_data_aside_only_with_consent_and_once_its_name_is_free() -> None:
     mine = replace(DATA, marker=Marker(OTHER_ID, Stage.MEMBER, 1))
     members = member(B, {B, C}), member(C, {B, C})
