@@ -70,7 +70,8 @@ def follow(world: World, by_hand: Steps | None = None, decline: tuple[str, ...] 
                 deadline = world.kernel.now + STEP_SECONDS
         world.kernel.run_until(world.kernel.now + READS_SECONDS)
         refusals = [event for event in world.state.events if event.kind == "refused" and event not in earlier]
-        refused = [event.text for event in refusals if event.operation != unadvised]
+        not_ours = {unadvised, *world.operator.operation_ids}
+        refused = [event.text for event in refusals if event.operation not in not_ours]
         assert not refused, f"after {taken}: {refused}"
     return taken
 

@@ -21,6 +21,7 @@ class Operator:
         self._world = world
         self._store = MemoryStore(world.state, "operator", "operator", world.policy)
         self.asked: dict[tuple[OperationKind, str], float] = {}
+        self.operation_ids: set[str] = set()  # of its requests, which follow no advice
         self.helps = False  # types the one command that a held member names
 
     def ask(self, kind: OperationKind, subject: str = "", target: str | None = None) -> bool:
@@ -46,6 +47,7 @@ class Operator:
         self._world.kernel.log("operator", f"{kind} {subject} -> {done}")
         if done:
             self.asked[kind, subject] = self._world.kernel.now
+            self.operation_ids.add(self._world.state.operation.id)
         return done
 
     def pause(self, seconds: float) -> None:
