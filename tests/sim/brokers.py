@@ -34,7 +34,7 @@ class Cluster:
     stamp: str = ""
     queues: dict[str, SimQueue] = field(default_factory=dict)
     served: bool = False  # a message was confirmed to a client
-    committed_at: float = 0.0  # when a majority last served
+    served_seconds: float = 0.0  # for how long a majority has served on Mnesia, in all
     is_half_recovered: bool = False  # a survivor boots alone, and has not given up the others yet
     repair_tries: dict[tuple[str, str], list[float]] = field(default_factory=dict)
 
@@ -47,7 +47,7 @@ class Db:
     cluster: Cluster
     last_listed: frozenset[str] = frozenset()
     logs: dict[str, Log] = field(default_factory=dict)
-    committed_at: float = 0.0  # when it last served in a majority, or copied the tables of one
+    served_seconds: float = 0.0  # the cluster's, when it last served in a majority or copied the tables of one
     outlived: frozenset[str] = frozenset()  # whose end its Mnesia knows
     old: bool = False  # the environment put an older copy in its place
     damaged: bool = False  # no broker boots with it
@@ -349,7 +349,7 @@ class SimBroker:
         if target.phase is not BrokerPhase.READY or cluster.members.get(self.name, self) is not None:
             self._later(RETRY_SECONDS, self._discover)
             return
-        self.disk.db = cluster.members[self.name] = Db(self.name, cluster, committed_at=cluster.committed_at)
+        self.disk.db = cluster.members[self.name] = Db(self.name, cluster, served_seconds=cluster.served_seconds)
         self.process.volume.forget_cache()
         self._loaded = True
         self.world.changed()
@@ -363,7 +363,7 @@ class SimBroker:
         self.world.checker.destroys(self.process, "join_cluster")
         cluster = target.disk.db.cluster
         self.world.checker.joins(self.process, cluster)
-        self.disk.db = cluster.members[self.name] = Db(self.name, cluster, committed_at=cluster.committed_at)
+        self.disk.db = cluster.members[self.name] = Db(self.name, cluster, served_seconds=cluster.served_seconds)
         self.process.volume.forget_cache()
         self.world.changed()
         return True

@@ -68,13 +68,14 @@ class Tables:
             self._apart = [row for row in self._apart if (row[0].run, row[2].run) == (row[1], row[3])]
         return any({one, other} == {a.name, b.name} for a, _, b, _ in self._apart)
 
-    def tick(self) -> None:
+    def tick(self, seconds: float) -> None:
         """A majority that serves commits; who is in a minority stops RabbitMQ until it sees the others again.
 
         A member that stands still misses nothing until it is taken for gone: each commit waits for it (Mnesia 4.21).
         """
         if not self._mnesia:
             return
+        served_before = {cluster: cluster.served_seconds for cluster in self._world.clusters}
         for broker in self._world.brokers():
             db = broker.disk.db
             if broker.phase is not BrokerPhase.READY or db is None or not db.is_member or not broker.serves:
@@ -84,10 +85,10 @@ class Tables:
                 continue
             present = [b for b in self._present(db, broker.name) if not b.silent]
             if not self._needs_majority or len(present) > len(db.cluster.members) // 2:
-                db.cluster.committed_at = self._world.kernel.now
+                db.cluster.served_seconds = served_before[db.cluster] + seconds
                 for other in present:
                     if other.has_tables and other.disk.db is not None:
-                        other.disk.db.committed_at = self._world.kernel.now
+                        other.disk.db.served_seconds = db.cluster.served_seconds
                 db.outlived = frozenset(db.cluster.members) - {b.name for b in present}
             elif not self.sees_enough(broker):
                 broker.stop_application(for_good=False)
@@ -174,8 +175,7 @@ class Tables:
         why_not = why_not_load(facts, missed, broker.name)
         if why_not or db is None:
             return why_not
-        if db.cluster.committed_at - db.committed_at > KNOWN_LATE_SECONDS:
-            late = db.cluster.committed_at - db.committed_at
+        if (late := db.cluster.served_seconds - db.served_seconds) > KNOWN_LATE_SECONDS:
             raise Violation("S8", f"{broker.name} loads tables that miss what was committed in {late:.0f} s")
         broker.has_tables = True
         return ""

@@ -39,6 +39,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5000063, ("n1#", "load tables")),
         (5222977, ("n3#", "DO: stop rabbit@n1, and continue")),
         (5244186, ("n3#2", "refused [141]")),
+        (5245238, ("n1#", "load tables")),
     ],
     ids=[
         "three of five disks are lost",
@@ -56,6 +57,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "the power fails before any member has seen a joiner",
         "only such a joiner would make a majority of the disks",
         "a mistaken recover is asked for while the advice is followed",
+        "a majority serves for a second without the member that then loads the tables",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

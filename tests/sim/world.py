@@ -138,7 +138,7 @@ class World:
     # ---- clients ----
     def _publish(self) -> None:
         self.kernel.after(CLIENT_SECONDS, self._publish)
-        self.tables.tick()
+        self.tables.tick(CLIENT_SECONDS)
         for cluster in self.clusters:
             if cluster.stamp:
                 self.copies_of_replicas.advance(cluster, CLIENT_SECONDS)
