@@ -40,6 +40,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5222977, ("n3#", "DO: stop rabbit@n1, and continue")),
         (5244186, ("n3#2", "refused [141]")),
         (5245238, ("n1#", "load tables")),
+        (5246280, ("n1#2", "begins forget rabbit@n3")),
     ],
     ids=[
         "three of five disks are lost",
@@ -58,6 +59,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "only such a joiner would make a majority of the disks",
         "a mistaken recover is asked for while the advice is followed",
         "a majority serves for a second without the member that then loads the tables",
+        "a damaged member moves to another host just after its replacement has begun",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

@@ -520,9 +520,17 @@ class World:
         if fault.kind in DAMAGE and self.may_wipe(node):
             self.damage(node, fault.kind)
         elif fault.kind != "kill" and self.may_wipe(node):
-            self.wipe(node, fault.kind == "kill_emptied")
             if fault.kind == "kill_moved":
-                self.hosts[node] = f"another host of {node}"
+                self._move(node)
+            self.wipe(node, fault.kind == "kill_emptied")
+
+    def _move(self, node: str) -> None:
+        """Give the node another host. If its data was lost or unfit already, no disk stays behind that may return."""
+        disk = self.disks[node]
+        was_lost_here = disk.good_host == self.hosts[node] and (disk.db is None or disk.db.is_unfit)
+        self.hosts[node] = f"another host of {node}"
+        if was_lost_here:
+            disk.good_host = self.hosts[node]
 
     def _restore(self, node: str, down_seconds: float) -> None:
         if not self.healing and self.may_wipe(node):
