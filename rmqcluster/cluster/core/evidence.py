@@ -402,8 +402,8 @@ def join_target(o: Observation) -> Announcement | None:
     """Return the announcement of the peer through which a blank node joins, or None if there is none yet.
 
     In a committed cluster that is the master, if it is confirmed and its broker is ready. During a founding it is the
-    founder, while its claim stands and its broker is ready, or is booting if `waits_for_founder` allows that. It is
-    never this node itself.
+    founder, while its claim stands and its broker is ready, or is booting if `waits_for_founder` allows that, and
+    while it sees no other broker under this node's name. It is never this node itself.
     """
     if o.store is None:
         return None
@@ -416,6 +416,8 @@ def join_target(o: Observation) -> Announcement | None:
     founder = others(o).get(claim.node) if claim is not None else None
     if claim is None or founder is None or founder.instance != claim.instance:
         return None
+    if o.broker.phase is BrokerPhase.DOWN and founder.view is not None and o.me in founder.view.running:
+        return None  # that broker's supervisor may only be stalled
     is_joinable = founder.broker is BrokerPhase.READY or (
         founder.broker is BrokerPhase.STARTING and waits_for_founder(founder.version)
     )

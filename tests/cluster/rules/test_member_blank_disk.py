@@ -175,6 +175,18 @@ def test_450_joins_a_founder_that_is_up() -> None:
     assert fires(450, observe(store=store), act.StartBroker).actions[0].target == B  # type: ignore[attr-defined]
 
 
+def test_495_does_not_join_a_founder_that_sees_a_broker_of_this_name_running() -> None:
+    """495: that broker's supervisor has lost the name, but may only be stalled."""
+    both = frozenset({A, B})
+
+    fires(495, observe(store=stored(founder_of_ours(view=View(both, both)), claim=CLAIM_OF_B)))
+    fires(
+        450,
+        observe(store=stored(founder_of_ours(view=View(both, frozenset({B}))), claim=CLAIM_OF_B)),
+        act.StartBroker,
+    )
+
+
 def test_450_joins_a_founder_of_the_cluster_that_was_seen() -> None:
     """450: Redis went back to before the commit; that founding is no second cluster."""
     fires(450, observe(store=stored(founder_of_ours(), claim=CLAIM_OF_B), seen_cluster_id=ID), act.StartBroker)
