@@ -1,6 +1,7 @@
 """An operator who reads the DO lines of a simulated cluster, and types their commands until it is HEALTHY."""
 
 import argparse
+import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 
@@ -105,8 +106,8 @@ def _stop_other_survivors(world: World) -> None:
     """They are started again once the recovery has given the cluster its new id."""
     cluster = judge.serving_cluster(world)
     old_id = cluster.founding_id
-    advised = next(words for words in _steps(status(world), {}) if words.startswith("recover --from"))
-    others = sorted(judge.sound_members(world, cluster) - set(advised.split()))
+    named = re.search(r"stop (rabbit@.*?), (?:whose data|and continue)", "\n".join(status(world).to_do[0]))
+    others = re.findall(r"rabbit@[\w-]+", named[1])
     for node in others:
         world.processes[node].kill()
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from rmqcluster.base.commands import UP, Advice, Command, DeployCommand, ServiceCommand
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.steps import steps
+from rmqcluster.cluster.core.evidence import newcomers
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.cluster.core.older_releases import seems_silent
 from rmqcluster.cluster.core.records import DISK_FAILED, EXITING, FROZEN, NO_MAJORITY, STOPPING
@@ -212,6 +213,9 @@ def majority(picture: Picture) -> Iterator[Note]:
 def _recovery(picture: Picture, absent: list[str]) -> str:
     """Advise `recover`. It keeps only one disk, and is refused while another member with a sound one is present."""
     survivor, *others = picture.up or ("NODE",)
+    if picture.sources.store is not None and (kept := picture.said(survivor)) is not None:
+        joined_since = newcomers(picture.sources.store.announcements, kept.cluster_id, {survivor, *kept.listed})
+        others += sorted(joined_since.difference(others))
     stop_others = f", stop {names(others)}, whose data is given up too, and then" if others else ""
     condition = f"only if the disks of {names(absent)} are all gone for good"
     return Advice(f"{condition}{stop_others}: ", Command(f"recover --from {survivor}"))
