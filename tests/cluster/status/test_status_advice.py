@@ -185,6 +185,16 @@ def test_two_restored_volumes_get_one_command_for_each_choice():
     assert (text.count("rmqcluster recover"), text.count("rmqcluster accept")) == (1, 1)
 
 
+def test_the_advice_to_recover_begins_with_stopping_a_node_that_has_joined_since():
+    down = {**BOOTING, "broker": BrokerPhase.DOWN}
+    wiped = {node: said(node, **down | {"disk": DiskKind.AMNESIC}) for node in (B, C)}
+    joiner = said("rabbit@d", **down | {"disk": DiskKind.UNCOMMITTED, "listed": frozenset()})
+
+    text = status_text(status(store({A: said(A, view(A), listed=ALL), **wiped, joiner.node: joiner})))
+
+    assert "stop rabbit@d, whose data is given up too" in text
+
+
 CRASHING = {"broker": BrokerPhase.STOPPING, "state": "exiting", "view": None, "mutual": None, "crash_loop": True}
 
 
