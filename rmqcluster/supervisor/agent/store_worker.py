@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from rmqcluster.cluster.core.actions import EndOperation, Leave, StartOver, StoreAction
+from rmqcluster.cluster.core.actions import EndOperation, Leave, StartOver, StoreAction, TakeLease
 from rmqcluster.cluster.core.model import BrokerPhase, Policy, StoreView
 from rmqcluster.cluster.core.operations import in_words
 from rmqcluster.cluster.core.records import Event, Heartbeat, Histogram
@@ -166,13 +166,20 @@ class StoreWorker:
             if act is None:
                 return
             try:
-                accepted = self._store.apply(act)
+                accepted = self._store.apply(self._brought_up_to_date(act))
                 self._last_refusal = None if accepted else (act, self._clock.monotonic())
                 self.on_act(act, accepted)
             finally:  # remove the action even if it raised, or it would block those behind it
                 with self._lock:
                     if self._acts and self._acts[0] is act:
                         self._acts.popleft()
+
+    def _brought_up_to_date(self, act: StoreAction) -> StoreAction:
+        """Return the action, with a lease's floor raised to the highest epoch that was read while it was queued.
+
+        Redis may have lost that epoch since.
+        """
+        return replace(act, floor=max(act.floor, self._epoch)) if isinstance(act, TakeLease) else act
 
     def _write_events(self) -> bool:
         """Write a few of the queued events, and return whether more may be waiting.

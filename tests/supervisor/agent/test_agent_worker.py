@@ -33,6 +33,20 @@ def test_an_act_does_not_outlive_a_failure_of_redis(away: bool) -> None:
     assert (state.lease is None) is away
 
 
+def test_a_lease_that_was_asked_for_before_the_last_reading_gets_a_new_epoch_in_an_emptied_redis() -> None:
+    clock = Clock()
+    state = MemoryState(clock.monotonic)
+    worker = StoreWorker(MemoryStore(state, "rabbit@a", "i", Policy()), Policy(), clock, "i")
+    worker.submit(TakeLease(3))
+    worker.step()
+    assert state.lease.epoch == 4
+    worker.submit(TakeLease(3))
+    state.flush()
+    worker.step()
+
+    assert state.lease.epoch == 5
+
+
 def test_the_countdown_of_an_operation_is_no_news() -> None:
     """Each write causes a tick: if each tick caused a write, the two would never rest while an operation lasts."""
     clock, woken = Clock(), []
