@@ -166,7 +166,7 @@ def majority(picture: Picture) -> Iterator[Note]:
     wiped = [node for node in absent if _without_disk(picture, node)]
     may_return = [node for node in absent if node not in wiped]
     may_recover = picture.sources.store is not None and all(picture.may_be_gone(node) for node in may_return)
-    may_recover = may_recover and not picture.listed <= _holds(picture).keys()  # it needs a member that can boot
+    may_recover = may_recover and any(_may_be_kept(picture, node) for node in picture.listed)
     recover = _recovery(picture, absent) if may_recover else ""
     places = [name(node) + picture.place(node) for node in may_return]
     held_for_rollback = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
@@ -212,13 +212,20 @@ def majority(picture: Picture) -> Iterator[Note]:
 
 def _recovery(picture: Picture, absent: list[str]) -> str:
     """Advise `recover`. It keeps only one disk, and is refused while another member with a sound one is present."""
-    survivor, *others = picture.up or ("NODE",)
+    survivor = next((node for node in picture.up if _may_be_kept(picture, node)), "NODE")
+    others = [node for node in picture.up if node != survivor]
     if picture.sources.store is not None and (kept := picture.said(survivor)) is not None:
         joined_since = newcomers(picture.sources.store.announcements, kept.cluster_id, {survivor, *kept.listed})
         others += sorted(joined_since.difference(others))
     stop_others = f", stop {names(others)}, whose data is given up too, and then" if others else ""
     condition = f"only if the disks of {names(absent)} are all gone for good"
     return Advice(f"{condition}{stop_others}: ", Command(f"recover --from {survivor}"))
+
+
+def _may_be_kept(picture: Picture, node: str) -> bool:
+    """Tell whether `recover` might continue from this member. It is not held, nor known to lack a member's data."""
+    announced = picture.said(node)
+    return node not in _holds(picture) and (announced is None or announced.disk in (DiskKind.DATA, DiskKind.UNMARKED))
 
 
 def _some(needed: int, places: list[str]) -> str:

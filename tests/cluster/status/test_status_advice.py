@@ -195,6 +195,16 @@ def test_the_advice_to_recover_begins_with_stopping_a_node_that_has_joined_since
     assert "stop rabbit@d, whose data is given up too" in text
 
 
+@pytest.mark.parametrize("disk", [DiskKind.BLANK, DiskKind.UNCOMMITTED])
+def test_no_recovery_is_advised_from_a_node_without_a_members_data(disk):
+    wiped = {node: said(node, **BOOTING | {"broker": BrokerPhase.DOWN, "disk": DiskKind.AMNESIC}) for node in (B, C)}
+
+    text = status_text(status(store({A: said(A, **BOOTING | {"disk": disk}), **wiped})))
+
+    assert "a majority of the disks is lost" in text
+    assert "recover --from" not in text
+
+
 CRASHING = {"broker": BrokerPhase.STOPPING, "state": "exiting", "view": None, "mutual": None, "crash_loop": True}
 
 
