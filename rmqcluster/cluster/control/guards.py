@@ -11,9 +11,10 @@ from collections.abc import Iterable
 from rmqcluster.base.commands import ADOPT, STATUS, Command, from_member
 from rmqcluster.cluster.control import members
 from rmqcluster.cluster.core.adoption import is_pending
-from rmqcluster.cluster.core.evidence import majority_of, newcomers
+from rmqcluster.cluster.core.evidence import majority_of
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, StoreView
 from rmqcluster.cluster.core.operations import OperationKind, in_words
+from rmqcluster.cluster.core.recovery import other_sound_disks
 from rmqcluster.cluster.core.remarks import HoldKind
 from rmqcluster.cluster.core.retirement import is_foreign, is_forgotten
 from rmqcluster.cluster.core.versions import join_refusal
@@ -252,8 +253,7 @@ def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
     sound = {member for member in with_data if not view.announcements[member].damage}
     if announcement.listed and len(sound) >= majority_of(len(announcement.listed)):
         return f"{', '.join(sorted(sound))} are present with their disks, a majority: they recover by themselves"
-    sound |= newcomers(view.announcements, announcement.cluster_id, announcement.listed)
-    other_disks = ", ".join(sorted(sound - {node}))
+    other_disks = ", ".join(other_sound_disks(view.announcements, node))
     return (
         f"{other_disks} is not lost, its disk is present: stop it first if it is to be given up as well"
         if other_disks

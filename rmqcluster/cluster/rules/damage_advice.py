@@ -9,6 +9,7 @@ from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.disk import Damage
 from rmqcluster.cluster.core.mnesia import missed_by
 from rmqcluster.cluster.core.model import DiskKind, Observation
+from rmqcluster.cluster.core.recovery import other_sound_disks
 
 MANUAL = "docs/disks.md"
 
@@ -57,10 +58,10 @@ def _recover(o: Observation, sound: list[str]) -> Advice:
     outlived = {node for missed in missed_by(o).values() for node in missed or ()}
     source = min(sound, key=lambda node: (node in outlived, node))
     peers = evidence.others(o)
-    present = {*sound, *evidence.newcomers(peers, o.disk.cluster_id, peers[source].listed)}
-    other_members = ", ".join(sorted(present - {source}))
-    stop_first = f"stop {other_members}, and " if other_members else ""
-    warning = " It was away, and LACKS what was confirmed since." if source in outlived else ""
+    other_members = sorted({*sound, *other_sound_disks(peers, source)} - {source})
+    stop_first = f"stop {', '.join(other_members)}, and " if other_members else ""
+    missed_a_join = not peers[source].listed.issuperset(other_members)
+    warning = " It was away, and LACKS what was confirmed since." if source in outlived or missed_a_join else ""
     return Advice(
         f"{stop_first}continue from the sound files of {source}.{warning} Queues without a replica there are lost: ",
         Command(f"recover --from {source} --accept-data-loss"),

@@ -53,6 +53,19 @@ def test_239_waits_for_its_rebuild_only_while_others_serve():
     assert f"accept {A}" in fires(239, observe(damaged)).held.do
 
 
+def test_239_warns_that_the_sound_member_is_older_than_one_that_joined_since():
+    down = {"broker": BrokerPhase.DOWN, "mutual": None, "view": None}
+    present = member(B, **down, damage="a log is too short"), member(C, **down)
+    o = observe(replace(OF_THREE, damage=Damage("a log is too short")))
+
+    alone = fires(239, o.but(store=committed(*present))).held.do
+    beside = fires(239, o.but(store=committed(*present, member("rabbit@d", **down)))).held.do
+
+    assert f"recover --from {C}" in alone
+    assert "LACKS" not in alone
+    assert f"stop rabbit@d, and continue from the sound files of {C}. It was away, and LACKS" in beside
+
+
 def test_276_is_held_with_its_obstacle():
     hold = fires(
         276, observe(replace(OF_THREE, damage=Damage("a log is too short", "no room")), store=committed())
