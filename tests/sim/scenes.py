@@ -4,11 +4,11 @@ Nothing is drawn. All of a scene's faults strike at one instant and end, and `ru
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import combinations_with_replacement, product
 from zlib import crc32
 
-from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.model import Policy, Stage
 from rmqcluster.cluster.core.operations import OperationKind
 from tests.sim import judge
 from tests.sim.disks_rig import snapshot
@@ -28,12 +28,16 @@ DISKS = (
     "emptied",  # only the broker's directory
     "moved",  # blank, and on another host
     "old",  # an older copy
+    "early",  # a copy from its founding or join
+    "early-emptied",  # such a copy without the broker's directory
     "shortened",  # a log has lost its end
     "damaged",  # no boot can read it
 )
+EARLY = frozenset({"early", "early-emptied"})
 REDIS = ("kept", "emptied", "old")
 GENERATION_SECONDS = 70.0  # after which a copy of a volume can be told from it
 NOTICE_SECONDS = 25.0
+COPY_SECONDS = 0.25  # shorter than any boot
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,11 +132,18 @@ BEGINNINGS: dict[str, Callable[[World], object]] = {
 
 
 def all_scenes() -> Iterator[Scene]:
-    """Without an operation, each combination of disks. With one, each state of each single disk."""
+    """Without an operation, each combination of disks. With one, each state of each single disk.
+
+    An early copy occurs only beside a sound disk of its cluster, since nothing can be restored from it.
+    """
     for disks, redis in product(combinations_with_replacement((UNTOUCHED, *DISKS), 3), REDIS):
-        if "moved" not in disks or disks.count(UNTOUCHED) + disks.count("kept") == 2:  # or else it is just blank
+        sound_count = disks.count(UNTOUCHED) + disks.count("kept")
+        is_just_blank = "moved" in disks and sound_count < 2
+        if not is_just_blank and (sound_count or EARLY.isdisjoint(disks)):
             yield Scene(disks, "none", redis)
     for operation, place, disk, redis in product(BEGINNINGS, range(3), DISKS, REDIS):
+        if operation == OperationKind.RECOVER and disk in EARLY:
+            continue
         yield Scene(tuple(disk if other == place else UNTOUCHED for other in range(3)), str(operation), redis)
 
 
@@ -152,25 +163,38 @@ def run_scene(scene: Scene, plant: Plant = NOTHING, tracing: bool = False) -> Re
 
 def _set(world: World, scene: Scene) -> None:
     world.schedule()
-    run(world, COLD_START_SECONDS)
+    early_disks = _start_and_copy_early(world)
     run_until(world, lambda: any(cluster.served for cluster in world.clusters), 300.0)
     older_redis = world.state.copy()
     snapshot(world, *world.processes)
     older_disks = dict(world.copies)
-    run(world, GENERATION_SECONDS if "old" in scene.disks else 5.0)
+    run(world, GENERATION_SECONDS if {"old", *EARLY} & set(scene.disks) else 5.0)
     if scene.operation in BEGINNINGS:
         _begin(world, scene.operation)
     world.kernel.log("fault", str(scene))
     for node, state in zip(world.names, scene.disks, strict=True):
         if state != UNTOUCHED:
             world.processes[node].kill()
-            world.copies[node] = older_disks.get(node, world.copies[node])
+            copies = early_disks if state in EARLY else older_disks
+            world.copies[node] = copies.get(node, world.copies[node])
             _change_disk(world, node, state)
     if scene.redis == "emptied":
         world.flush()
     elif scene.redis == "old":
         world.restore(older_redis, 0.0)
     _write_off(world, scene)
+
+
+def _start_and_copy_early(world: World) -> dict:
+    """Lets the cluster form, and returns a copy of each volume from before its node was a member."""
+    early_disks = {}
+    deadline = world.kernel.now + COLD_START_SECONDS
+    while world.kernel.now < deadline:
+        run(world, min(COPY_SECONDS, deadline - world.kernel.now))
+        for node, disk in world.disks.items():
+            if disk.db is not None and disk.marker is not None and disk.marker.stage is not Stage.MEMBER:
+                early_disks[node] = replace(disk), dict(disk.db.logs)
+    return early_disks
 
 
 def _write_off(world: World, scene: Scene) -> None:
@@ -201,11 +225,11 @@ def _begin(world: World, kind: str) -> None:
 
 
 def _change_disk(world: World, node: str, state: str) -> None:
-    if state in ("blank", "emptied", "moved"):
-        world.wipe(node, broker_only=state == "emptied")
+    if state in ("old", *EARLY):
+        world.put_back(node)
+    if state in ("blank", "emptied", "early-emptied", "moved"):
+        world.wipe(node, broker_only=state.endswith("emptied"))
     if state == "moved":
         world.hosts[node] = f"another host of {node}"
-    if state == "old":
-        world.put_back(node)
     if state in ("shortened", "damaged"):
         world.damage(node, f"kill_{state}")

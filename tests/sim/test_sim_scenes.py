@@ -9,6 +9,7 @@ SAMPLE = {
     "emptied,emptied,emptied/none/kept": "only markers are left",
     "blank,blank,old/none/kept": "no member could carry out a recovery",
     "moved,running,running/join/old": "one of two disks is lost during the third member's join",
+    "running,early,early/none/kept": "a majority has copies from its join",
     "running,kept,running/recover/emptied": "a recovery loses its record",
 }
 

@@ -33,7 +33,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (2806318, ("n3#4", "[444]")),
         (3600563, ("n1#", "[601]")),
         (3901196, ("n3#", "[442]")),
-        (3901656, ("n1#", "[255]")),
+        (3901656, ("n1#", "held [250]")),
         (4300675, ("n4#", "[444]")),
         (4400171, ("n1#1", "ends prepare_stop")),
         (5000063, ("n1#", "load tables")),
@@ -41,6 +41,8 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5244186, ("n3#2", "refused [141]")),
         (5245238, ("n1#", "load tables")),
         (5246280, ("n1#2", "begins forget rabbit@n3")),
+        (5264084, ("n3#3", "begins forget rabbit@n2")),
+        (5270794, ("n4#7", "joining [450]")),
     ],
     ids=[
         "three of five disks are lost",
@@ -60,6 +62,8 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a mistaken recover is asked for while the advice is followed",
         "a majority serves for a second without the member that then loads the tables",
         "a damaged member moves to another host just after its replacement has begun",
+        "a copy from its join loses the broker's data",
+        "a held member still lists one that is being replaced",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

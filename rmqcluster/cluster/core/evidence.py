@@ -315,24 +315,29 @@ def listed_by_strangers(o: Observation) -> list[str]:
 
 
 def listed_by(o: Observation) -> list[str]:
-    """Return the other members that have data and list this node. Forgotten and foreign nodes do not count."""
+    """Return the other members that have data and list this node. Forgotten and foreign nodes do not count.
+
+    A member whose broker is down cannot learn that a node was forgotten, so a confirmed member overrules its list.
+    """
+    overruling_ids = {peer.cluster_id for peer in others(o).values() if _confirms_absence(o, peer)}
     return sorted(
         node
         for node, peer in others(o).items()
         if peer.disk is DiskKind.DATA and o.me in peer.listed and not is_outside(peer)
+        if peer.broker is not BrokerPhase.DOWN or peer.cluster_id not in overruling_ids
     )
 
 
 def unlisted_by(o: Observation) -> list[str]:
     """Return the confirmed members of this node's cluster whose brokers do not list it."""
     return sorted(
-        node
-        for node, peer in others(o).items()
-        if peer.mutual
-        and peer.cluster_id == o.disk.cluster_id
-        and peer.view is not None
-        and o.me not in peer.view.members
+        node for node, peer in others(o).items() if peer.cluster_id == o.disk.cluster_id and _confirms_absence(o, peer)
     )
+
+
+def _confirms_absence(o: Observation, peer: Announcement) -> bool:
+    """Tell whether `peer` is a confirmed member whose broker does not list this node."""
+    return bool(peer.mutual) and peer.view is not None and o.me not in peer.view.members
 
 
 def forgotten_by_brokers(o: Observation) -> bool:
@@ -385,6 +390,17 @@ def blocker(o: Observation) -> Blocker | None:
     """Return the lease holder's reason for not replacing this member yet, or None if it announces none."""
     blockers = [finding for peer in others(o).values() for finding in peer.findings if finding.node == o.me]
     return blockers[0] if blockers and blockers[0].kind is not BlockerKind.NOTHING else None
+
+
+def is_listed_for_lost_data(o: Observation) -> bool:
+    """Tell whether members or queues list this node, whose disk has no member's data, for a disk that had some.
+
+    A marker that names their cluster may only be that of an interrupted join. Then it takes an old generation, or the
+    word of the lease holder, who announces each member that it wants to replace, with or without a `blocker`.
+    """
+    is_old_marker = bool(listed_by(o)) and is_current(o, o.me) is False
+    is_announced = any(finding.node == o.me for peer in others(o).values() for finding in peer.findings)
+    return bool(listed_by_strangers(o)) or is_old_marker or is_announced
 
 
 def peers_are_stopping(o: Observation) -> bool:
@@ -483,7 +499,7 @@ def strayed(o: Observation) -> bool:
     if target is None or target.view is None or o.busy is not None:
         return False
     oldest_list_seconds = o.policy.ttl_seconds + answer_seconds(o.policy) + WAITING_SECONDS_MAX
-    if not o.waited(o.broker.since, oldest_list_seconds):
+    if not was_read_after(o, o.broker.since, oldest_list_seconds):
         return False
     is_stranger = boots_with_data and target.node in listed_by_strangers(o) and target.view.sees_majority()
     has_missed_boot = o.me not in target.view.running and o.waited(o.broker.since, STRANGER_BOOT_SECONDS)
@@ -513,6 +529,14 @@ def membership_is_changing(o: Observation) -> bool:
     return any(
         peer.broker in active_phases and peer.mutual is not True and peer.held is None for peer in others(o).values()
     )
+
+
+def was_read_after(o: Observation, since: float, seconds: float) -> bool:
+    """Tell whether the last reading of Redis is from at least `seconds` after the time `since`.
+
+    A wait for news from Redis has to use this, because the time since that reading has shown nothing.
+    """
+    return o.store is not None and o.waited(since, seconds + (o.now - o.store.at))
 
 
 def store_is_steady(o: Observation) -> bool:

@@ -103,7 +103,9 @@ def _awaits_subject(o: Observation, operation: Operation, is_held: bool) -> bool
     """Tell whether the next step is that of this member as the subject, and it may yet take that step."""
     kind = KINDS[operation.kind]
     if kind.joins and o.broker.phase is BrokerPhase.DOWN:
-        return operation.ready and not is_held and not _needs_replacement(o)
+        # While no member serves there is nothing to join, and the record would keep the operator from `recover`.
+        any_serves = any(peer.mutual for peer in evidence.others(o).values())
+        return operation.ready and any_serves and not is_held and not _needs_replacement(o)
     if kind.joins:
         return operation.ready and not is_held and not evidence.registers(o)
     if kind.by is By.SERVING:
@@ -115,7 +117,7 @@ def _needs_replacement(o: Observation) -> bool:
     """Tell whether members or queues list this node for data that it does not have."""
     if o.disk.kind is DiskKind.AMNESIC:
         return bool(evidence.listed_by(o))
-    return bool(evidence.listed_by_strangers(o) or evidence.blocker(o))
+    return evidence.is_listed_for_lost_data(o)
 
 
 def _awaits_lease_holder(o: Observation, operation: Operation) -> bool:

@@ -230,8 +230,9 @@ def wiped(o: Observation) -> list[str]:
     """Return the other members that have lost their data, while the cluster or a queue still lists them.
 
     Their brokers must be down, both by their own announcement and as the other brokers see it. A blank disk that is
-    marked as joining this very cluster is only an interrupted join. That continues by itself, so it counts only if a
-    queue lists a replica on it. So does the data of an unfinished founding or join, once its node has been forgotten.
+    marked as joining this very cluster is only an interrupted join, unless its generation is old. That continues by
+    itself, so it counts only if a queue lists a replica on it. So does the data of an unfinished founding or join, once
+    its node has been forgotten.
     """
     if o.view is None or o.store is None:
         return []
@@ -240,9 +241,8 @@ def wiped(o: Observation) -> list[str]:
         if peer.broker is not BrokerPhase.DOWN or not evidence.is_gone(o, node):
             continue
         has_replicas = o.queues is not None and bool(queue_facts.replicas_on(o.queues, node))
-        has_lost_data = peer.disk is DiskKind.AMNESIC or (
-            peer.disk is DiskKind.BLANK and peer.cluster_id != o.disk.cluster_id
-        )
+        is_another_disk = peer.cluster_id != o.disk.cluster_id or generations.is_current(o, node) is False
+        has_lost_data = peer.disk is DiskKind.AMNESIC or (peer.disk is DiskKind.BLANK and is_another_disk)
         is_member = node in o.view.members
         would_join_empty = peer.disk in (DiskKind.AMNESIC, DiskKind.BLANK) or (
             peer.disk is DiskKind.UNCOMMITTED and not is_member

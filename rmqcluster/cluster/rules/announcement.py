@@ -37,7 +37,7 @@ from rmqcluster.cluster.core.records import (
 )
 from rmqcluster.cluster.core.remarks import Blocker, BlockerKind, Code, QueueNote
 from rmqcluster.cluster.rules.frozen import seconds_until_restart
-from rmqcluster.cluster.rules.lost_disks import founded_under_known_name
+from rmqcluster.cluster.rules.lost_disks import founded_under_known_name, holds_nothing
 from rmqcluster.cluster.rules.monitor_operations import cannot_act
 from rmqcluster.cluster.rules.recovery import lost, recovered_already, recovering
 from rmqcluster.cluster.rules.shared import (
@@ -177,8 +177,9 @@ def announced_disk(o: Observation) -> DiskKind:
     """Return the kind of disk that this member announces.
 
     An unfinished founding under a name that an existing cluster lists is announced as blank, so that it gets replaced.
+    So is the data of a joiner that has strayed, so that nobody waits for it to complete a majority.
     """
-    return DiskKind.BLANK if broker_down(o) and founded_under_known_name(o) else o.disk.kind
+    return DiskKind.BLANK if broker_down(o) and (holds_nothing(o) or founded_under_known_name(o)) else o.disk.kind
 
 
 def announced_id(o: Observation) -> str | None:

@@ -79,8 +79,8 @@ def join_may_have_succeeded(o: Observation) -> bool:
     A node that confirmed members do not list, and nobody else does, was forgotten before it became a member. Such
     negative evidence counts only once the announcements must be newer than the join.
     """
-    announcements_are_newer = o.waited(
-        max(o.started_at, o.broker.since), o.policy.ttl_seconds + o.policy.heartbeat_seconds
+    announcements_are_newer = evidence.was_read_after(
+        o, max(o.started_at, o.broker.since), o.policy.ttl_seconds + o.policy.heartbeat_seconds
     )
     if announcements_are_newer and evidence.unlisted_by(o) and not evidence.listed_by(o):
         return False

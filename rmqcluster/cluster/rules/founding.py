@@ -132,7 +132,8 @@ def unexpected_contents(o: Observation) -> tuple[str, ...]:
         return ()
     since = o.founding.uninvited_since
     allowance_seconds = o.policy.ttl_seconds + o.policy.heartbeat_seconds
-    stay_uninvited = evidence.store_is_steady(o) and since is not None and o.waited(since, allowance_seconds)
+    is_overdue = since is not None and evidence.was_read_after(o, since, allowance_seconds)
+    stay_uninvited = evidence.store_is_steady(o) and is_overdue
     return (*(_contents(o) or ()), *(f"member {node}" for node in uninvited(o) if stay_uninvited))
 
 

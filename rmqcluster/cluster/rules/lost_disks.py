@@ -17,6 +17,7 @@ from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.cluster.core.operations import JOINS, OperationKind
 from rmqcluster.cluster.core.records import OLD_DISK, REPLACING
+from rmqcluster.cluster.core.recovery import other_sound_disks
 from rmqcluster.cluster.core.remarks import BlockerKind, Code, HoldKind
 from rmqcluster.cluster.core.restores import rollback
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
@@ -28,6 +29,7 @@ from rmqcluster.cluster.rules.shared import (
     holding,
     join_is_granted,
     not_listed,
+    store,
     target_known,
     under_way,
     wait_for_operation,
@@ -51,22 +53,27 @@ def old_copy_confirmed(o: Observation) -> bool:
     return any(witness != o.me and generation > (o.disk.generation or 0) for witness, generation in remembered.items())
 
 
+def holds_nothing(o: Observation) -> bool:
+    """Tell whether this disk is blank, or has only the data of a broker that ran outside the cluster it was to join."""
+    return o.disk.kind is DiskKind.BLANK or (o.disk.kind is DiskKind.UNCOMMITTED and o.strayed)
+
+
 def blank_under_known_name(o: Observation) -> bool:
-    """Tell whether this disk is blank, although members or queues still list this node from an earlier disk."""
-    return o.disk.kind is DiskKind.BLANK and bool(evidence.listed_by_strangers(o) or evidence.blocker(o))
+    """Tell whether this disk holds nothing, although members or queues still list this node from an earlier disk."""
+    return holds_nothing(o) and evidence.is_listed_for_lost_data(o)
 
 
 def founded_under_known_name(o: Observation) -> bool:
     """Tell whether this disk holds an unfinished founding, although another cluster's members list this node.
 
-    A joiner may have arrived in their cluster. So its data counts only once it has strayed, or keeps failing to boot
-    while others serve.
+    A joiner may have arrived in their cluster. So its data counts only once it keeps failing to boot while others
+    serve.
     """
     if o.disk.kind is not DiskKind.UNCOMMITTED or not evidence.listed_by_strangers(o):
         return False
     boot_failures = sum(not broker_exit.configuration for broker_exit in o.broker.exits)
     fails_alone = boot_failures >= STRANGER_BOOTS and any(peer.mutual for peer in evidence.others(o).values())
-    return evidence.stage(o) is Stage.FOUNDING or o.strayed or fails_alone
+    return evidence.stage(o) is Stage.FOUNDING or fails_alone
 
 
 def name_still_listed(o: Observation) -> bool:
@@ -122,7 +129,8 @@ def hold_lost_disk(o: Observation) -> Outcome:
             return Outcome(text=f"{problem}waits for Redis, to be replaced", state=OLD_DISK)
         if not others_serve and majority_boots(o):
             return Outcome(text=f"{problem}waits for the other members to serve, to be replaced", state=OLD_DISK)
-        if not others_serve:
+        # A copy from before its node was a member has nothing that the operator could go back to.
+        if not others_serve and evidence.stage(o) is Stage.MEMBER:
             return hold_old_disk(o)
     if not others_serve:
         start_again = "only if all data is gone for good, give it a new volume too, to start again empty"
@@ -206,7 +214,10 @@ def hold_old_disk(o: Observation) -> Outcome:
     given_up = sorted(possible_rollback.given_up)
     keep_newer = f"start {', '.join(given_up)} with the newest volume"
     if possible_rollback.newer:
-        keep_newer = Advice(Command(f"recover --from {min(possible_rollback.newer)} --accept-data-loss"))
+        source = min(possible_rollback.newer)
+        other_members = ", ".join(other_sound_disks(store(o).announcements, source))
+        stop_first = f"stop {other_members}, whose data is given up too, and then: " if other_members else ""
+        keep_newer = Advice(stop_first, Command(f"recover --from {source} --accept-data-loss"))
     accept = Command(f"accept {min(possible_rollback.old)} --lost {' --lost '.join(given_up)}")
     advice = steps(
         Advice("to keep the newer data: ", keep_newer),

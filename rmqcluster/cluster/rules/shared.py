@@ -54,12 +54,10 @@ def owner_proven_dead(o: Observation) -> bool:
     """Tell whether the owner of this node name counts as dead.
 
     It does if it held this volume's lock before this process, or has been silent for two heartbeat intervals.
-    The time since the last reading of Redis does not count, because the owner may have sent heartbeats in it.
     """
     if o.store is None or o.store.owner is None:
         return False
-    unwatched_seconds = o.now - o.store.at
-    is_silent = o.waited(o.owner_moved_at, 2 * o.policy.heartbeat_seconds + unwatched_seconds)
+    is_silent = evidence.was_read_after(o, o.owner_moved_at, 2 * o.policy.heartbeat_seconds)
     return o.store.owner.instance == o.predecessor or is_silent
 
 

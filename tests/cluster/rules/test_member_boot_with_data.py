@@ -130,6 +130,7 @@ def test_370_believes_no_word_that_may_be_older_than_the_join() -> None:
 
     fires(370, observe(known, store=store, started_at=NOW - 19.0), act.StartBroker)
     fires(450, observe(known, store=store, started_at=NOW - 20.0), act.StartBroker)
+    fires(370, observe(known, store=replace(store, at=NOW - 1.0), started_at=NOW - 20.0), act.StartBroker)
 
 
 def test_370_not_for_one_that_was_forgotten() -> None:

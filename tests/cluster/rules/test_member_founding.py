@@ -106,6 +106,7 @@ def test_535_ends_a_founding_in_another_cluster() -> None:
     assert C in fires(535, founder(READY, founding=since(21.0), **late), act.AbandonClaim, act.KillBroker).reason
     assert C in fires(560, founder(READY, founding=since(19.0), **late)).reason
     fires(560, founder(READY, founding=since(21.0), **late | {"steady_since": None}))
+    fires(560, founder(READY, founding=since(21.0), **late | {"store": replace(store, at=NOW - 2.0)}))
 
 
 def test_540_offers_itself() -> None:

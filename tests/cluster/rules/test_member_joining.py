@@ -114,6 +114,7 @@ def test_590_kills_whom_its_target_never_listed() -> None:
     fires(590, joiner(READY, broker=booted, view=TOGETHER, store=unaware), act.KillBroker)
     # A recent announcement can hold a list from before the join, if the target's broker has not answered since.
     fires(595, joiner(READY, broker=replace(booted, since=NOW - 49.0), view=TOGETHER, store=unaware))
+    fires(595, joiner(READY, broker=booted, view=TOGETHER, store=replace(unaware, at=NOW - 1.0)))
 
 
 def test_590_not_while_a_join_by_command_is_under_way() -> None:

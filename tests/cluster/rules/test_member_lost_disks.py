@@ -7,8 +7,9 @@ import pytest
 
 from rmqcluster.base.config.policy import Policy
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.model import Disk, DiskKind, DiskReport, Exit, Marker, Purpose, Stage, View
+from rmqcluster.cluster.core.model import BrokerPhase, Disk, DiskKind, DiskReport, Exit, Marker, Purpose, Stage, View
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.cluster.rules.announcement import announced_disk
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
@@ -169,6 +170,57 @@ def test_250_waits_while_a_queue_lists_its_name() -> None:
     fires(250, observe(store=found))
 
 
+@pytest.mark.parametrize("o", [observe(HALF_JOINED), observe(JOINING, strayed=True)], ids=["blank", "strayed"])
+def test_250_asks_for_no_join_while_the_monitor_is_about_to_replace_it(o):
+    """The refusal would count as a failure, after which the monitor puts the replacement off."""
+    nothing_blocks = member(B, findings=(Blocker(A, kind=BlockerKind.NOTHING),))
+
+    fires(250, o.but(store=committed(nothing_blocks, member(C))))
+    fires(445, o.but(store=committed()), act.StartOperation)
+    assert announced_disk(o) is DiskKind.BLANK
+
+
+def test_250_takes_an_old_marker_for_no_interrupted_join():
+    store = committed(member(B, generations=((A, 60),)), member(C))
+
+    fires(250, observe(replace(HALF_JOINED, generation=59), store=store))
+    fires(445, observe(replace(HALF_JOINED, generation=60), store=store), act.StartOperation)
+
+
+@pytest.mark.parametrize("disk", [BLANK, AMNESIC, OLD])
+def test_450_a_member_that_is_held_does_not_keep_a_forgotten_name_listed(disk):
+    o = replaced(disk)
+    held = member("rabbit@d", broker=BrokerPhase.DOWN, mutual=None, view=None)
+
+    def beside(peer):
+        return o.but(store=replace(o.store, announcements={**o.store.announcements, peer.node: peer}))
+
+    fires(450, beside(held), act.StartBroker)
+    for listing in (replace(held, broker=READY), replace(held, cluster_id=OTHER_ID)):
+        assert decide(MEMBER_RULES, beside(listing)).rule in (240, 250)
+
+
+def test_240_offers_no_return_to_a_copy_from_before_its_join_had_ended():
+    hold = fires(240, observe(replace(JOINING, generation=1, went_back=True))).held
+
+    assert "OLD DISK" in hold.what
+    assert "accept" not in hold.do
+    assert "accept" in fires(240, observe(OLD)).held.do
+
+
+def test_240_the_advice_to_keep_the_newer_disk_names_the_members_to_stop():
+    down = {"broker": BrokerPhase.DOWN, "mutual": None, "view": None}
+    copies = [member(node, **down, disk=DiskKind.AMNESIC, generation=5) for node in (A, B)]
+    newer = member(C, **down, generation=60, generations=((A, 60), (B, 60)))
+    joined_since = member("rabbit@d", **down)
+
+    alone = fires(240, observe(OLD, store=stored(*copies, newer))).held.do
+    beside = fires(240, observe(OLD, store=stored(*copies, newer, joined_since))).held.do
+
+    assert f"to keep the newer data: rmqcluster recover --from {C}" in alone
+    assert f"stop rabbit@d, whose data is given up too, and then: rmqcluster recover --from {C}" in beside
+
+
 def test_255_holds_a_founding_under_a_listed_name() -> None:
     """255: a wiped member that founded something meanwhile is still a wiped member: nothing boots."""
     disk = replace(FOUNDING, marker=Marker(OTHER_ID, Stage.FOUNDING, 1))
@@ -183,8 +235,8 @@ def test_255_holds_a_joiner_of_another_founding_only_once_its_data_has_failed_to
     crashing = o.but(broker=replace(o.broker, exits=(crash,) * 3))
     unconfirmed = committed(member(B, mutual=None), member(C, mutual=None))
 
-    for outside in (o.but(strayed=True), crashing):
-        fires(255, outside)
+    for rule, outside in ((250, o.but(strayed=True)), (255, crashing)):
+        fires(rule, outside)
         assert announced_disk(outside) is DiskKind.BLANK
     fires(370, o, act.Leave, act.StartBroker)
     for other in (

@@ -246,6 +246,14 @@ def test_876_waits_for_the_dead_brokers_heartbeat_to_expire():
     assert decide(MONITOR_RULES, o).rule != 876
 
 
+@pytest.mark.parametrize(("generation", "is_replaced"), [(59, True), (60, False)])
+def test_876_tells_an_old_marker_from_an_interrupted_join_even_without_replicas(generation, is_replaced):
+    o = c_wiped(said={"cluster_id": ID, "generation": generation}, queues=report(queue(members={A, B}), running={A, B}))
+    o = o.but(store=replace(o.store, generations={C: 60}))
+
+    assert (decide(MONITOR_RULES, o).rule == 876) is is_replaced
+
+
 def test_876_one_at_a_time() -> None:
     """876: nothing begins while anything else is under way (S5)."""
     o = c_wiped()

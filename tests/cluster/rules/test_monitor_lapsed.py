@@ -160,6 +160,7 @@ def test_a_joiner_renews_its_record_only_while_it_can_boot(disk):
     assert renews(unlisted)
     assert not renews(unlisted, is_held=True)
     assert not renews(watching(observe(disk, store=committed()), OWN_JOIN))
+    assert not renews(watching(observe(disk, store=committed(member(B, {B, C}, mutual=None))), OWN_JOIN))
 
 
 def test_a_stalled_join_keeps_its_record_for_the_boot_under_way_but_gets_no_other():
