@@ -2,6 +2,6 @@
 
 from rmqcluster import _moved
 
-__version__ = "0.18.0"
+__version__ = "0.18.1"
 
 _moved.install()
