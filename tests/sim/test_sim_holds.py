@@ -118,6 +118,36 @@ def test_after_one_of_two_damaged_members_is_accepted_a_queue_needs_the_other(he
     assert not any(disk.db.broken for disk in world.disks.values())
 
 
+def five_members_and_two_of_a_queue():
+    world = running_cluster(size=5, start_at=(0.0,) * 5, version="4.3.6")
+    queue = world.clusters[0].queues["q0"]
+    return world, *sorted(queue.voters - {queue.leader})
+
+
+@ends(HoldKind.DAMAGED)
+def test_a_damaged_member_is_needed_by_a_queue_that_it_shares_with_a_wiped_one(heal):
+    world, damaged, wiped = five_members_and_two_of_a_queue()
+    confirmed = messages(world)
+    world.disks[damaged].was_rebuilt = True
+    damage(world, {damaged: []})
+    run(world, NOTICE_SECONDS)
+    lose_disk(world, wiped)
+    run(world, NOTICE_SECONDS)
+
+    assert heal(world) == [f"accept {damaged}"]
+    assert all(messages(world)[name] > count for name, count in confirmed.items())
+
+
+@ends(HoldKind.BLANK_DISK)
+def test_two_wiped_members_of_one_queue_do_not_wait_for_each_other(heal):
+    world, first, second = five_members_and_two_of_a_queue()
+    good_disk = replace(world.disks[first])
+    lose_disk(world, first)
+    lose_disk(world, second)
+
+    assert heal(world, {"mount its good disk": lambda: mount(world, first, good_disk)}) == ["mount its good disk"]
+
+
 @ends(HoldKind.DAMAGED)
 def test_the_advice_says_that_the_sound_member_is_behind(heal):
     world = running_cluster(version="4.3.6")

@@ -303,18 +303,19 @@ def with_known_damage(o: Observation, report: queue_facts.QueueReport) -> queue_
 def needed_disk(o: Observation, node: str) -> Blocker | None:
     """Return a blocker that names the queues that cannot get a majority without the disk of `node`, or None.
 
-    Those are queues whose other members all run, so that waiting will not help them. Without a current inspection, the
-    result is None too.
+    Those are queues whose other members all run or are wiped too, so that waiting will not help them. Without a current
+    inspection, the result is None too.
     """
     if o.queues is None or not is_current(o):
         return None
     report = o.queues
     crashed = {(part.vhost, part.name, part.node) for part in report.down_parts if part.is_unusable and part.lasting}
+    without_data = frozenset(wiped(o))
 
     def needs_it(queue: queue_facts.QueueFacts) -> bool:
-        """Tell whether the queue stays without a majority although all its other members run."""
-        others = queue.members - {node}
-        if node not in queue.members or not others or not others <= report.running:
+        """Tell whether the queue stays without a majority although all its other members that have data run."""
+        others = queue.members - {node} - without_data
+        if node not in queue.members or len(queue.members) == 1 or not others <= report.running:
             return False
         working = [other for other in others if (queue.vhost, queue.name, other) not in crashed]
         return queue.stays_leaderless or len(working) <= len(queue.members) // 2
