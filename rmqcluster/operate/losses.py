@@ -214,4 +214,5 @@ def _notes(view: StoreView, gone: frozenset[str]) -> list[str]:
         for member in (holder.single_copies.by_member if holder.single_copies is not None else ())
         if member.node in gone and member.messages
     )
-    return [*map(str, holder.notes), *(str(blocker) for blocker in holder.findings if blocker.node in gone), *counts]
+    blockers = (str(blocker) for blocker in holder.findings if blocker.node in gone and blocker.what)
+    return [*map(str, holder.notes), *blockers, *counts]

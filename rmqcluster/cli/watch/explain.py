@@ -107,7 +107,7 @@ def _monitor(view: StoreView | None) -> dict[str, object] | None:
         "node": view.lease.node,
         "epoch": view.lease.epoch,
         "notes": [shown(str(note)) for note in announcement.notes] if announcement else [],
-        "findings": [shown(str(blocker)) for blocker in announcement.findings] if announcement else [],
+        "findings": [shown(str(blocker)) for blocker in announcement.findings if blocker.what] if announcement else [],
     }
 
 
