@@ -199,7 +199,9 @@ class ActChecker:
         if asked and forced and not self._may_be_forced(process, said.observation):
             raise Violation("S6", f"{process.instance} stops unprepared, and could have waited")
         if asked and not forced:
-            self.performs(process, "stop", process.node)
+            # Its record was checked when it was prepared. A signal is obeyed even if Redis has fallen silent since.
+            if said.observation.store is not None:
+                self.performs(process, "stop", process.node)
             self._spares(process, "stops")
         return self.begin(process, "stop", process.node, forced)
 

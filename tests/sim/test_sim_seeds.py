@@ -43,6 +43,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5246280, ("n1#2", "begins forget rabbit@n3")),
         (5264084, ("n3#3", "begins forget rabbit@n2")),
         (5270794, ("n4#7", "joining [450]")),
+        (5292570, ("n1#1", "begins stop rabbit@n1")),
     ],
     ids=[
         "three of five disks are lost",
@@ -64,6 +65,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a damaged member moves to another host just after its replacement has begun",
         "a copy from its join loses the broker's data",
         "a held member still lists one that is being replaced",
+        "Redis falls silent between a stop's preparation and its signal",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
