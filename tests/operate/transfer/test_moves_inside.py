@@ -144,15 +144,11 @@ def test_a_move_over_amqp_gives_retries_a_way_to_the_target(place, monkeypatch, 
 def test_a_move_and_a_conversion_stop_before_the_disk_alarm(place):
     place.queue("source", messages=numbered(3))
     place.queue("target")
-    limit = evaluate(place, "rabbit_disk_monitor:get_disk_free_limit()")
-    close_to_free = "rabbit_disk_monitor:get_disk_free() - (40 bsl 20)"
-    evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({close_to_free})")
-    try:
+    # Other tests fill and free this disk, so the monitor is given a reading that stays.
+    with disk_reading(place, "rabbit_disk_monitor:get_disk_free_limit() + (40 bsl 20)"):
         code, said = place.run("move", "source", "target")
         assert run(["convert", "--vhost", place.vhost, "--yes", "source"]) != 0
-        assert "disk" in plan_refusals(place)  # other writers to this disk may raise the alarm too
-    finally:
-        evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({limit})")
+        assert plan_refusals(place) == ["disk"]
 
     assert code != 0
     assert "close to its disk alarm" in said
@@ -206,6 +202,19 @@ def test_a_move_waits_for_a_member_that_does_not_say_its_room(place, late_answer
 
 
 @contextmanager
+def disk_reading(place, free):
+    """The disk monitor stops measuring, and reports the value of the Erlang expression `free`."""
+    store = f"fun(State) -> ets:insert(rabbit_disk_monitor, {{disk_free, {free}}}), State end"
+    evaluate(
+        place, f"[rabbit_disk_monitor:set_enabled(false), is_tuple(sys:replace_state(rabbit_disk_monitor, {store}))]"
+    )
+    try:
+        yield
+    finally:
+        evaluate(place, "rabbit_disk_monitor:set_enabled(true)")
+
+
+@contextmanager
 def memory_monitor_replaced(place, answer):
     """`answer` serves the readings that come by erpc, as the mover's do. The real monitor serves all other calls."""
     stand_in = f"""begin
@@ -231,21 +240,17 @@ def memory_monitor_replaced(place, answer):
 def test_without_a_disk_monitor_messages_move_once_the_operator_allows_it(place, capsys):
     place.queue("source", messages=numbered(3))
     place.queue("target")
-    forget = "fun(State) -> ets:insert(rabbit_disk_monitor, {disk_free, 'NaN'}), State end"
-    evaluate(
-        place, f"[rabbit_disk_monitor:set_enabled(false), is_tuple(sys:replace_state(rabbit_disk_monitor, {forget}))]"
-    )
-    try:
+    with disk_reading(place, "'NaN'"):
         code, said = place.run("move", "source", "target")
         assert (code != 0, place.count("source"), plan_refusals(place)) == (True, 3, ["disk"])
         assert f"rabbitmqctl set_global_parameter {ALLOW_UNKNOWN_DISK} true" in said
 
         place.cluster.ctl(1, "set_global_parameter", ALLOW_UNKNOWN_DISK, "true")
-        assert convert(place, capsys, "source") == {"source": 3}
-        place.reconnect()
-    finally:
-        evaluate(place, "rabbit_disk_monitor:set_enabled(true)")
-        place.cluster.ctl(1, "clear_global_parameter", ALLOW_UNKNOWN_DISK)
+        try:
+            assert convert(place, capsys, "source") == {"source": 3}
+            place.reconnect()
+        finally:
+            place.cluster.ctl(1, "clear_global_parameter", ALLOW_UNKNOWN_DISK)
 
 
 @pytest.mark.ci
