@@ -123,6 +123,14 @@ def test_long_copies_follow_the_recovery_from_a_lost_majority(seed: int) -> None
     assert any("recover --from" in line for line in result.lines), result
 
 
+@pytest.mark.slow
+def test_leaders_are_spread_again_after_a_restart_that_follows_a_long_copy() -> None:
+    result = run_seed(5296947, tracing=True)
+
+    assert not result.failure, result
+    assert sum("begins rebalance" in line for line in result.lines) >= 2, result
+
+
 def test_leaders_are_spread_beside_a_member_whose_bad_link_is_hidden_by_a_complete_cut() -> None:
     result = run_seed(5210073, tracing=True)
 

@@ -379,6 +379,7 @@ class Observation(_Answered):
     aside: Aside | None = None
     was_unprovisioned: bool = False  # its broker last had no stamp, and no other lease holder was seen since
     operation_watch: OperationWatch | None = None
+    first_rebalanced_at: float = 0.0  # `rebalanced_at` of the first rebalance after the members changed
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "answers", {})

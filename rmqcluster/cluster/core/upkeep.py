@@ -163,7 +163,9 @@ def rebalance_pending(o: Observation) -> bool:
     """
     is_balanced = o.queues is None or not queue_facts.is_worth_rebalancing(o.queues, usable(o))
     shortest_pause, longest_pause = REBALANCE_AGAIN_SECONDS
-    again_seconds = min(longest_pause, max(shortest_pause, o.rebalanced_at - o.members_changed_at))
+    # The time before the first attempt does not count, because it may have been spent on a long copy.
+    tried_seconds = o.rebalanced_at - max(o.members_changed_at, o.first_rebalanced_at)
+    again_seconds = min(longest_pause, max(shortest_pause, tried_seconds))
     return not is_balanced and (o.rebalanced_at < o.members_changed_at or o.waited(o.rebalanced_at, again_seconds))
 
 

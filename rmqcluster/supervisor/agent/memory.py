@@ -101,6 +101,7 @@ class Memory:
     # The start and end of the last silence from which a member came back without a restart.
     last_silence: tuple[float, float] | None = None
     rebalanced_at: float = 0.0  # the time of the inspection on which the last rebalance was based
+    first_rebalanced_at: float = 0.0  # `rebalanced_at` of the first rebalance after the members changed
     # For each member that our broker sees down, since when it does.
     missed_since: Mapping[str, float] = field(default_factory=dict)
     observed_at: float = 0.0

@@ -449,6 +449,8 @@ class OperationRunner:
         """Spread the queue leaders. The last inspection is reused if it found all queues fully replicated."""
         report = observation.queues if upkeep.is_fully_replicated(observation) else None
         self._commands.rebalance(replace(report, running=upkeep.usable(observation)) if report is not None else None)
+        if self._memory.rebalanced_at < observation.members_changed_at:
+            self._memory.first_rebalanced_at = observation.queues_at
         # Note the inspection's time rather than the present, because members that have returned since then may
         # not have caught up in time for this rebalance.
         self._memory.rebalanced_at = observation.queues_at

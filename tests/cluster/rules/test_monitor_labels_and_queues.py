@@ -309,7 +309,7 @@ def test_880_tries_again_and_ever_more_rarely(changed: float, spread: float, aga
     """880: a cut keeps leaders where they are, and a restart that nobody read of moves them: a later look finds it."""
     o = replace(holder(), queues=LEANING, members_changed_at=NOW - changed, rebalanced_at=NOW - spread)
 
-    assert decide(MONITOR_RULES, o).rule == again
+    assert decide(MONITOR_RULES, o.but(first_rebalanced_at=NOW - changed)).rule == again
 
 
 @pytest.mark.parametrize(
@@ -348,3 +348,10 @@ def test_887_waits_for_who_is_on_its_way() -> None:
 def test_990_rests() -> None:
     """990: nothing to do."""
     fires(990, holder())
+
+
+def test_880_takes_a_long_copy_for_no_failed_attempt():
+    o = replace(holder(), queues=LEANING, members_changed_at=NOW - 900.0, rebalanced_at=NOW - 60.0)
+
+    fires(880, replace(o, first_rebalanced_at=NOW - 60.0), act.StartOperation)
+    fires(990, replace(o, first_rebalanced_at=NOW - 300.0))
