@@ -91,7 +91,7 @@ def missed_by(o: Observation) -> Missed:
 
 
 def missed_with_joiners(o: Observation) -> Missed:
-    """Return `missed_by`, with entries for the joiners that never finished a boot.
+    """Return `missed_by`, with entries for the joiners that never ran with a majority.
 
     Such a joiner's disk records nothing, which must not keep a majority waiting, so it counts as having missed nobody.
     Its tables may be incomplete, so it also counts as missed by this member, and never loads them first. If this member
@@ -105,7 +105,7 @@ def missed_with_joiners(o: Observation) -> Missed:
         node
         for node, peer in evidence.others(o).items()
         if peer.disk is DiskKind.UNCOMMITTED and peer.cluster_id == o.disk.cluster_id
-        if not peer.listed and is_current(o, node)
+        if peer.missed is None and is_current(o, node)
     }
     missed_by_joiners = {node: frozenset({node}.difference(recorded_members)) for node in joiners}
     return {**missed, **missed_by_joiners, o.me: own_missed | joiners}
