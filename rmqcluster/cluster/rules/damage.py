@@ -151,7 +151,7 @@ def _held(o: Observation, obstacle: str) -> Outcome:
         advice = damage_advice.without_a_majority(o)
     elif (blocker := evidence.blocker(o)) is not None and blocker.kind is BlockerKind.NEEDED:
         obstacle = blocker.what
-        advice = damage_advice.accept_for_its_queues(o.me)
+        advice = damage_advice.needed_by_queues(o)
     else:
         advice = damage_advice.beside_a_majority(o.me, _damage(o))
     return holding(f"DAMAGED FILES: {_damage(o).evidence}. Not rebuilt: {obstacle}.", advice, HoldKind.DAMAGED)

@@ -10,6 +10,7 @@ from rmqcluster.cluster.core.disk import Damage
 from rmqcluster.cluster.core.mnesia import missed_by
 from rmqcluster.cluster.core.model import DiskKind, Observation
 from rmqcluster.cluster.core.recovery import other_sound_disks
+from rmqcluster.cluster.core.remarks import BlockerKind
 
 MANUAL = "docs/disks.md"
 
@@ -22,6 +23,24 @@ def accept_what_is_left(node: str) -> Advice:
 def accept_for_its_queues(node: str) -> Advice:
     """Advise booting with the damaged files, because some queues have no majority without this member."""
     return Advice("copy its volume, and boot it so that those queues work again: ", Command(f"accept {node}"))
+
+
+def needed_by_queues(o: Observation) -> str:
+    """Advise on a damaged member without which some queues have no majority.
+
+    If they need other members too, fewer damaged files may do. A sound disk that is only not mounted comes first, and
+    damaged members are booted one at a time, in order of name.
+    """
+    peers = evidence.others(o)
+    findings = (finding for peer in peers.values() for finding in peer.findings)
+    also_needed = sorted(peers.keys() & {finding.node for finding in findings if finding.kind is BlockerKind.NEEDED})
+    first_damaged = min([o.me, *(node for node in also_needed if peers[node].damage)])
+    if first_damaged != o.me:
+        return f"follow the advice for {first_damaged} first. This member may then be rebuilt from the others"
+    if without_disk := ", ".join(node for node in also_needed if not peers[node].damage):
+        last_resort = Advice("only if that is gone for good, ", accept_for_its_queues(o.me))
+        return steps(f"mount the good disk of {without_disk} again", last_resort)
+    return accept_for_its_queues(o.me)
 
 
 def beside_a_majority(node: str, damage: Damage) -> Advice:
@@ -60,7 +79,8 @@ def _recover(o: Observation, sound: list[str]) -> Advice:
     peers = evidence.others(o)
     other_members = sorted({*sound, *other_sound_disks(peers, source)} - {source})
     stop_first = f"stop {', '.join(other_members)}, and " if other_members else ""
-    missed_a_join = not peers[source].listed.issuperset(other_members)
+    listed = peers[source].listed
+    missed_a_join = bool(listed) and not listed.issuperset(other_members)
     warning = " It was away, and LACKS what was confirmed since." if source in outlived or missed_a_join else ""
     return Advice(
         f"{stop_first}continue from the sound files of {source}.{warning} Queues without a replica there are lost: ",
