@@ -9,7 +9,7 @@ whose supervisor is frozen or cannot reach Redis.
 from dataclasses import replace
 
 from rmqcluster.cluster.core import evidence, upkeep
-from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Purpose, StoreView
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, Purpose, StoreView
 from rmqcluster.cluster.core.operations import (
     KINDS,
     By,
@@ -99,13 +99,19 @@ def _broker_carries_out(o: Observation, operation: Operation) -> bool:
     return operation.ready and o.broker.purpose is Purpose.JOIN and (is_joining or o.busy == OperationKind.JOIN)
 
 
+def _may_serve(peer: Announcement) -> bool:
+    """Tell whether `peer` is a confirmed member, or has a ready broker that is not known to be without a majority."""
+    is_ready_member = peer.disk is DiskKind.DATA and peer.broker is BrokerPhase.READY and peer.mutual is not False
+    return bool(peer.mutual) or (is_ready_member and (peer.view is None or peer.view.sees_majority()))
+
+
 def _awaits_subject(o: Observation, operation: Operation, is_held: bool) -> bool:
     """Tell whether the next step is that of this member as the subject, and it may yet take that step."""
     kind = KINDS[operation.kind]
     if kind.joins and o.broker.phase is BrokerPhase.DOWN:
         # While no member serves there is nothing to join, and the record would keep the operator from `recover`.
-        any_serves = any(peer.mutual for peer in evidence.others(o).values())
-        return operation.ready and any_serves and not is_held and not _needs_replacement(o)
+        any_may_serve = any(map(_may_serve, evidence.others(o).values()))
+        return operation.ready and any_may_serve and not is_held and not _needs_replacement(o)
     if kind.joins:
         return operation.ready and not is_held and not evidence.registers(o)
     if kind.by is By.SERVING:
