@@ -30,13 +30,17 @@ class StatusChecker:
         self._world = world
         self._wrong: dict[str, float] = {}  # what is wrong, and from when on it has to show
         self._looked_at = -LOOKS_SECONDS
+        self._version = world.version
         self._read_at: dict[str, float] = {}
         self._down_since: dict[str, float] = {}
 
     def shows(self, process: "SimProcess", snapshot: Snapshot) -> None:
         now = self._world.kernel.now
-        if now - self._looked_at >= LOOKS_SECONDS:
+        # A trouble that ends and returns between two looks would count as one that lasts.
+        has_changed = self._world.version != self._version or self._looked_at < process.paused_last <= now
+        if has_changed or now - self._looked_at >= LOOKS_SECONDS:
             self._looked_at = now
+            self._version = self._world.version
             self._wrong = {what: self._wrong.get(what, now + seconds) for what, seconds in self._troubles()}
         self._down_since = {node: self._down_since.get(node, now) for node in self._down()}
         lasting = [what for what, due in self._wrong.items() if due <= now]
