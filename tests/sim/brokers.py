@@ -95,6 +95,12 @@ class SimDisk:
     version: str | None = None  # of the RabbitMQ that is started on it, if not that of all others
 
     @property
+    def is_early(self) -> bool:
+        """Is it from before its node was a member, and without a message? Nothing can be restored from it."""
+        is_unconfirmed = self.marker is not None and self.marker.stage is not Stage.MEMBER
+        return is_unconfirmed and (self.db is None or not self.db.holds)
+
+    @property
     def is_of_value(self) -> bool:
         return self.db is not None or (self.marker is not None and self.marker.stage is Stage.MEMBER)
 

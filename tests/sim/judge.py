@@ -25,10 +25,11 @@ def serving_cluster(world: "World") -> Cluster | None:
 def sound_members(world: "World", cluster: Cluster) -> set[str]:
     """The members that have the very disk that the cluster knows, with nothing missing from it.
 
-    If all disks were restored, none is newer than the others.
+    If all disks were restored from copies of members, none is newer than the others.
     """
     mounted = {node: db for node, db in cluster.members.items() if node in world.disks and world.disks[node].db is db}
-    if all(db is not None and db.old for db in map(mounted.get, cluster.members)):
+    is_any_early = any(world.disks[node].is_early for node in mounted)
+    if not is_any_early and all(db is not None and db.old for db in map(mounted.get, cluster.members)):
         return set(mounted)
     return {node for node, db in mounted.items() if db is not None and not db.is_unfit}
 

@@ -11,6 +11,7 @@ from zlib import crc32
 from rmqcluster.cluster.core.model import Policy, Stage
 from rmqcluster.cluster.core.operations import OperationKind
 from tests.sim import judge
+from tests.sim.brokers import SimDisk
 from tests.sim.disks_rig import snapshot
 from tests.sim.faults import Options
 from tests.sim.kernel import Violation
@@ -19,6 +20,7 @@ from tests.sim.plants import NOTHING, Plant
 from tests.sim.run import Result, converge
 from tests.sim.tables import KHEPRI
 from tests.sim.world import World
+from tests.support.memory_store import MemoryStore
 
 N1, N2, N3 = "rabbit@n1", "rabbit@n2", "rabbit@n3"
 UNTOUCHED = "running"  # in each other state, the member is killed first
@@ -132,18 +134,13 @@ BEGINNINGS: dict[str, Callable[[World], object]] = {
 
 
 def all_scenes() -> Iterator[Scene]:
-    """Without an operation, each combination of disks. With one, each state of each single disk.
-
-    An early copy occurs only beside a sound disk of its cluster, since nothing can be restored from it.
-    """
+    """Without an operation, each combination of disks. With one, each state of each single disk."""
     for disks, redis in product(combinations_with_replacement((UNTOUCHED, *DISKS), 3), REDIS):
         sound_count = disks.count(UNTOUCHED) + disks.count("kept")
         is_just_blank = "moved" in disks and sound_count < 2
-        if not is_just_blank and (sound_count or EARLY.isdisjoint(disks)):
+        if not is_just_blank:
             yield Scene(disks, "none", redis)
     for operation, place, disk, redis in product(BEGINNINGS, range(3), DISKS, REDIS):
-        if operation == OperationKind.RECOVER and disk in EARLY:
-            continue
         yield Scene(tuple(disk if other == place else UNTOUCHED for other in range(3)), str(operation), redis)
 
 
@@ -204,16 +201,22 @@ def _write_off(world: World, scene: Scene) -> None:
         for queue in cluster.queues.values():
             queue.destroyed = True
     disks = world.disks.values()
-    copies = [disk for disk in disks if disk.db is not None and disk.db.old]
-    is_newer_disk_left = any(disk.marker is not None and disk not in copies for disk in disks)
-    if not is_newer_disk_left and (scene.redis != "kept" or len(copies) == len(disks)):
-        for disk in copies:
-            disk.db.old = False
-    if scene.redis == "emptied" and not any(disk.is_of_value for disk in disks):
+    are_all_restored = set(scene.disks) == {"old"}
+    for copy in (disk for disk in disks if disk.db is not None and disk.db.old):
+        copy.db.old = _is_remembered_newer(world, copy) and not are_all_restored
+    if scene.redis == "emptied" and all(disk.is_early or not disk.is_of_value for disk in disks):
         world.give_up_cluster()
         if world.running():  # Only these supervisors remember the cluster, and they wait for it until they exit.
             world.heal()
             run(world, world.policy.master_wait_seconds)
+
+
+def _is_remembered_newer(world: World, disk: SimDisk) -> bool:
+    """Has Redis or a marker recorded a higher generation for it?"""
+    markers = [other.marker for other in world.disks.values() if other.marker is not None]
+    reading = MemoryStore(world.state, "judge", "judge", world.policy).snapshot()
+    records = [reading.generations, *(dict(marker.generations) for marker in markers)]
+    return any(record.get(disk.node, 0) > disk.generation for record in records)
 
 
 def _begin(world: World, kind: str) -> None:

@@ -314,7 +314,7 @@ class World:
     # ---- what the operator gives up ----
     def give_up_cluster(self) -> None:
         """Another cluster may have clients from now on. That is right only if no disk has this one's data."""
-        if any(disk.db is not None and disk.db.cluster.stamp for disk in self.disks.values()):
+        if any(disk.db is not None and disk.db.cluster.stamp and not disk.is_early for disk in self.disks.values()):
             raise Violation("S1", "the advice gives up a cluster whose data is on a disk")
         for cluster in self.clusters:
             cluster.stamp = ""

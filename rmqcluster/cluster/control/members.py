@@ -3,12 +3,13 @@
 A broker *lists* the nodes that it regards as members, whether they run or not. What is unknown counts as no evidence.
 """
 
+from rmqcluster.cluster.core.disk import CLUSTER_DATA
 from rmqcluster.cluster.core.links import LinkFindings, merged
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.cluster.core.operations import OperationKind
 
 BLANKS = (DiskKind.BLANK, DiskKind.AMNESIC)  # the kinds of disk that have no usable data
-DATA = (DiskKind.DATA, DiskKind.UNMARKED)  # the kinds of disk that have a cluster's data
+DATA = CLUSTER_DATA
 
 
 def broker_views(view: StoreView) -> dict[str, View]:

@@ -31,6 +31,9 @@ class DiskKind(StrEnum):
     RENAMED = "renamed"  # nothing of this node name, but the data or the member's marker of another name
 
 
+CLUSTER_DATA = (DiskKind.DATA, DiskKind.UNMARKED)  # the kinds of disk that have a cluster's data
+
+
 class DiskState(StrEnum):
     """How a volume responds to probes. The values are announced."""
 
@@ -143,6 +146,11 @@ class Disk:
         That is so for an old copy, and for damaged data if there is no obstacle to rebuilding it.
         """
         return self.went_back or (self.damage is not None and not self.damage.obstacle)
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """Whether its marker is that of a founding or a join, from before the node became a member."""
+        return self.marker is not None and self.marker.stage is not Stage.MEMBER
 
     @property
     def kind(self) -> DiskKind:

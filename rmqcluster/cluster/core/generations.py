@@ -105,11 +105,16 @@ def is_current(o: Observation, node: str) -> bool | None:
 def went_back(o: Observation) -> bool:
     """Tell whether this member's data is an old copy: a disk of its cluster remembers a higher generation for it.
 
-    Returns False if all members were restored on purpose (see `all_restored`).
+    Returns False if all members were restored on purpose (see `all_restored`). A copy from a founding or a join has
+    nothing to go back to, so it is never restored, and the word of Redis is enough to give it up.
     """
     generation = o.disk.generation
     remembered_generations = remembered(o, o.me).values()
     is_behind = o.disk.has_data and generation is not None and max(remembered_generations, default=0) > generation
+    if o.disk.is_unconfirmed:
+        record = o.store.record if o.store is not None else None
+        is_same_cluster = record is not None and record.cluster_id == o.disk.cluster_id
+        return is_behind or (o.disk.has_data and is_same_cluster and _is_behind_redis(o, o.me))
     return is_behind and not all_restored(o)
 
 
@@ -117,10 +122,12 @@ def all_restored(o: Observation) -> bool:
     """Tell whether every member's disk is older than Redis remembers it.
 
     No fault causes that, so the operator must have restored all volumes from copies. Every member has to be heard with
-    such a disk: one that is silent, or has a blank volume, may have a newer disk somewhere.
+    such a disk: one that is silent, or has a blank volume, may have a newer disk somewhere. So may one with a copy from
+    its founding or join.
     """
     announced = o.store.announcements if o.store is not None else {}
     peers = [peer for node, peer in announced.items() if node != o.me and peer.cluster_id == o.disk.cluster_id]
+    peers = [peer for peer in peers if peer.disk not in (DiskKind.BLANK, DiskKind.UNCOMMITTED)]
     restored_count = sum(_is_behind_redis(o, peer.node) or _boots_restored(o, peer) for peer in peers)
     return _is_behind_redis(o, o.me) and restored_count + 1 >= _members(o)
 
@@ -161,7 +168,7 @@ def memory(o: Observation) -> tuple[tuple[str, int], ...]:
         if report.generation is not None and report.cluster_id == o.disk.cluster_id:
             highest[node] = max(report.generation, highest.get(node, 0))
     if o.disk.went_back:
-        highest[o.me] = max(remembered(o, o.me).values())
+        highest[o.me] = max(remembered(o, o.me).values(), default=newest(o, o.me) or 0)
     return tuple(sorted(highest.items()))
 
 

@@ -5,8 +5,9 @@ The command's guard and the advice to run it share this, so that the advice name
 
 from collections.abc import Mapping
 
+from rmqcluster.cluster.core.disk import CLUSTER_DATA
 from rmqcluster.cluster.core.evidence import newcomers
-from rmqcluster.cluster.core.model import Announcement, DiskKind
+from rmqcluster.cluster.core.model import Announcement
 
 
 def other_sound_disks(announcements: Mapping[str, Announcement], source: str) -> list[str]:
@@ -18,6 +19,6 @@ def other_sound_disks(announcements: Mapping[str, Announcement], source: str) ->
     listed = {
         node
         for node, peer in announcements.items()
-        if node in kept.listed and peer.disk in (DiskKind.DATA, DiskKind.UNMARKED) and not peer.damage
+        if node in kept.listed and peer.disk in CLUSTER_DATA and not peer.damage
     }
     return sorted((listed | newcomers(announcements, kept.cluster_id, kept.listed)) - {source})

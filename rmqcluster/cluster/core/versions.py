@@ -13,7 +13,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from rmqcluster.base.commands import CONVERT_ALL, FINALIZE
-from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind
+from rmqcluster.cluster.core.disk import CLUSTER_DATA
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase
 
 Series = tuple[int, int]
 Flags = frozenset[str]
@@ -315,7 +316,7 @@ def join_refusal(node: str, announced: Iterable[Announcement]) -> str:
 
 def is_running_member(peer: Announcement) -> bool:
     """Tell whether the peer's broker is ready and has a cluster's data, and the peer is not held."""
-    return peer.broker is BrokerPhase.READY and peer.disk in (DiskKind.DATA, DiskKind.UNMARKED) and peer.held is None
+    return peer.broker is BrokerPhase.READY and peer.disk in CLUSTER_DATA and peer.held is None
 
 
 def _beside(

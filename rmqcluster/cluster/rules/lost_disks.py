@@ -130,7 +130,7 @@ def hold_lost_disk(o: Observation) -> Outcome:
         if not others_serve and majority_boots(o):
             return Outcome(text=f"{problem}waits for the other members to serve, to be replaced", state=OLD_DISK)
         # A copy from before its node was a member has nothing that the operator could go back to.
-        if not others_serve and evidence.stage(o) is Stage.MEMBER:
+        if not others_serve and not o.disk.is_unconfirmed:
             return hold_old_disk(o)
     if not others_serve:
         start_again = "only if all data is gone for good, give it a new volume too, to start again empty"

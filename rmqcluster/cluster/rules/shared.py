@@ -17,6 +17,7 @@ from rmqcluster.cluster.core.actions import (
     StartOperation,
     TakeOwnership,
 )
+from rmqcluster.cluster.core.disk import CLUSTER_DATA
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Purpose, StoreView
 from rmqcluster.cluster.core.operations import JOINS, Operation, OperationKind, deadline_seconds, executor_of, in_words
 from rmqcluster.cluster.core.remarks import Hold, HoldKind
@@ -41,7 +42,7 @@ def broker_ready(o: Observation) -> bool:
 
 def was_a_member(o: Observation) -> bool:
     """Tell whether this disk has a member's data, or data without a marker, which may be a member's."""
-    return o.disk.kind in (DiskKind.DATA, DiskKind.UNMARKED)
+    return o.disk.kind in CLUSTER_DATA
 
 
 def name_taken(o: Observation) -> bool:

@@ -11,10 +11,11 @@ from collections.abc import Iterator
 from rmqcluster.base.commands import UP, Advice, Command, DeployCommand, ServiceCommand
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core.evidence import newcomers
+from rmqcluster.cluster.core.disk import CLUSTER_DATA
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.cluster.core.older_releases import seems_silent
 from rmqcluster.cluster.core.records import DISK_FAILED, EXITING, FROZEN, NO_MAJORITY, STOPPING
+from rmqcluster.cluster.core.recovery import other_sound_disks
 from rmqcluster.cluster.core.remarks import Hold, HoldKind
 from rmqcluster.cluster.status.causes import CORRECT_CONFIGURATION, fix_of
 from rmqcluster.cluster.status.format import duration, in_full, name, names
@@ -167,7 +168,7 @@ def majority(picture: Picture) -> Iterator[Note]:
     may_return = [node for node in absent if node not in wiped]
     may_recover = picture.sources.store is not None and all(picture.may_be_gone(node) for node in may_return)
     may_recover = may_recover and any(_may_be_kept(picture, node) for node in picture.listed)
-    recover = _recovery(picture, absent) if may_recover else ""
+    recover = _recovery(picture, absent) if may_recover else _new_start(picture)
     places = [name(node) + picture.place(node) for node in may_return]
     held_for_rollback = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.ROLLBACK}
     damaged = [node for node in absent if (member := picture.said(node)) is not None and member.damage]
@@ -214,18 +215,34 @@ def _recovery(picture: Picture, absent: list[str]) -> str:
     """Advise `recover`. It keeps only one disk, and is refused while another member with a sound one is present."""
     survivor = next((node for node in picture.up if _may_be_kept(picture, node)), "NODE")
     others = [node for node in picture.up if node != survivor]
-    if picture.sources.store is not None and (kept := picture.said(survivor)) is not None:
-        joined_since = newcomers(picture.sources.store.announcements, kept.cluster_id, {survivor, *kept.listed})
-        others += sorted(joined_since.difference(others))
+    store = picture.sources.store
+    if store is not None and survivor in store.announcements:
+        others += [node for node in other_sound_disks(store.announcements, survivor) if node not in others]
     stop_others = f", stop {names(others)}, whose data is given up too, and then" if others else ""
     condition = f"only if the disks of {names(absent)} are all gone for good"
     return Advice(f"{condition}{stop_others}: ", Command(f"recover --from {survivor}"))
 
 
+def _new_start(picture: Picture) -> str:
+    """Advise starting again empty if all members are present and none has a member's data, or return "".
+
+    A broker that boots with the data of an unfinished founding or join would wait for ever then, and `recover` does not
+    continue from such a disk.
+    """
+    announcements = {node: picture.said(node) for node in sorted(picture.listed)}
+    unconfirmed = [node for node, said in announcements.items() if said and said.disk is DiskKind.UNCOMMITTED]
+    lost = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.BLANK_DISK}
+    blank = {node for node, said in announcements.items() if said and said.disk is DiskKind.BLANK}
+    if not unconfirmed or not picture.listed <= lost | blank | set(unconfirmed):
+        return ""
+    used = names([node for node in announcements if node not in blank])
+    return f"only if all data is gone for good, give {used} a new volume too, to start again empty"
+
+
 def _may_be_kept(picture: Picture, node: str) -> bool:
     """Tell whether `recover` might continue from this member. It is not held, nor known to lack a member's data."""
     announced = picture.said(node)
-    return node not in _holds(picture) and (announced is None or announced.disk in (DiskKind.DATA, DiskKind.UNMARKED))
+    return node not in _holds(picture) and (announced is None or announced.disk in CLUSTER_DATA)
 
 
 def _some(needed: int, places: list[str]) -> str:
