@@ -254,6 +254,11 @@ def wiped(o: Observation) -> list[str]:
     return sorted(wiped_nodes)
 
 
+def damaged(o: Observation) -> list[str]:
+    """Return the other members that cannot boot because their files are damaged."""
+    return sorted(node for node, peer in evidence.others(o).items() if peer.damage and peer.cannot_boot)
+
+
 def replacement_blocker(o: Observation, node: str) -> Blocker | None:
     """Return why the wiped member `node` is not replaced now, or None if it may be.
 
@@ -305,14 +310,14 @@ def with_known_damage(o: Observation, report: queue_facts.QueueReport) -> queue_
 def needed_disk(o: Observation, node: str) -> Blocker | None:
     """Return a blocker that names the queues that cannot get a majority without the disk of `node`, or None.
 
-    Those are queues whose other members all run or are wiped too, so that waiting will not help them. Without a current
-    inspection, the result is None too.
+    Those are queues whose other members all run, or are wiped or damaged too, so that waiting will not help them.
+    Without a current inspection, the result is None too.
     """
     if o.queues is None or not is_current(o):
         return None
     report = o.queues
     crashed = {(part.vhost, part.name, part.node) for part in report.down_parts if part.is_unusable and part.lasting}
-    without_data = frozenset(wiped(o))
+    without_data = {*wiped(o), *damaged(o)}
 
     def needs_it(queue: queue_facts.QueueFacts) -> bool:
         """Tell whether the queue stays without a majority although all its other members that have data run."""

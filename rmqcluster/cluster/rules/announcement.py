@@ -141,8 +141,7 @@ def _findings(o: Observation, wiped: Sequence[str]) -> tuple[Blocker, ...]:
     A damaged member that does not offer itself for a rebuild is included, because it too has to know whether queues
     need its disk.
     """
-    damaged = (node for node, peer in evidence.others(o).items() if peer.damage and peer.cannot_boot)
-    blockers = {node: upkeep.needed_disk(o, node) for node in damaged}
+    blockers = {node: upkeep.needed_disk(o, node) for node in upkeep.damaged(o)}
     blockers |= {node: upkeep.replacement_blocker(o, node) for node in wiped}
     return tuple(blockers[node] or Blocker(node, kind=BlockerKind.NOTHING) for node in sorted(blockers))
 
