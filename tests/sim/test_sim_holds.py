@@ -23,7 +23,7 @@ from tests.sim.advice_rig import await_hold, follow, status
 from tests.sim.brokers import Cluster, Db, SimDisk
 from tests.sim.commands import SimCommands
 from tests.sim.disks_rig import snapshot
-from tests.sim.operations_rig import NOTICE_SECONDS, is_back, lose_disk, messages, run, run_until, running_cluster
+from tests.sim.operations_rig import NOTICE_SECONDS, held, is_back, lose_disk, messages, run, run_until, running_cluster
 from tests.sim.scenarios_rig import new_world
 
 N1, N2, N3, NEW = "rabbit@n1", "rabbit@n2", "rabbit@n3", "rabbit@n4"
@@ -134,8 +134,44 @@ def test_a_damaged_member_is_needed_by_a_queue_that_it_shares_with_a_wiped_one(h
     lose_disk(world, wiped)
     run(world, NOTICE_SECONDS)
 
+    assert f"mount the good disk of {wiped} again" in held(world, damaged).partition("accept")[0]
     assert heal(world) == [f"accept {damaged}"]
     assert all(messages(world)[name] > count for name, count in confirmed.items())
+
+
+@ends(HoldKind.DAMAGED)
+@pytest.mark.parametrize("are_suspect", [False, True])
+def test_of_two_damaged_members_of_one_queue_one_is_accepted_and_the_other_rebuilt(heal, are_suspect):
+    world, first, second = five_members_and_two_of_a_queue()
+    for node in (first, second):
+        world.disks[node].was_rebuilt = are_suspect
+    confirmed = messages(world)
+    damage(world, {first: [], second: []})
+    run(world, NOTICE_SECONDS)
+
+    assert f"follow the advice for {first} first" in held(world, second)
+    assert heal(world) == [f"accept {first}", *[f"replace {second}"] * are_suspect]
+    assert world.checker.acts.aside == [second]
+    assert all(messages(world)[name] > count for name, count in confirmed.items())
+
+
+@ends(HoldKind.BLANK_DISK)
+@both_stores
+def test_only_the_disk_of_an_unfinished_join_is_left(heal, version):
+    world = new_world(version=version, start_at=(0.0, 0.0, NOTICE_SECONDS))
+    run_until(world, lambda: world.disks[N3].db is not None)
+    kill(world, N1, N2, N3)
+    for node in (N1, N2):
+        world.wipe(node, broker_only=True)
+    start(world, N1, N2, N3)
+
+    def give_new_volumes():
+        kill(world, N1, N2, N3)
+        for node in world.names:
+            world.wipe(node, broker_only=False)
+        start(world, N1, N2, N3)
+
+    assert heal(world, {f"give {N1}, {N2}, {N3} a new volume": give_new_volumes})[1:] == ["clear --identity"]
 
 
 @ends(HoldKind.BLANK_DISK)

@@ -10,6 +10,7 @@ SAMPLE = {
     "blank,blank,old/none/kept": "no member could carry out a recovery",
     "moved,running,running/join/old": "one of two disks is lost during the third member's join",
     "running,early,early/none/kept": "a majority has copies from its join",
+    "blank,early,early/none/old": "only copies from the founding are left",
     "running,kept,running/recover/emptied": "a recovery loses its record",
 }
 

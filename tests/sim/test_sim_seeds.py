@@ -136,3 +136,17 @@ def test_leaders_are_spread_beside_a_member_whose_bad_link_is_hidden_by_a_comple
 
     assert not result.failure, result
     assert any("LOST rabbit@n3" in line for line in result.lines), result
+
+
+def test_mnesia_loads_its_tables_beside_a_joiner_that_died_before_it_saw_a_majority() -> None:
+    result = run_seed(5303883, tracing=True)
+
+    assert not result.failure, result
+    assert any("n3#7" in line and "[370]" in line for line in result.lines), result
+
+
+def test_a_supervisor_that_stands_still_twice_is_healthy_in_between() -> None:
+    result = run_seed(5311208, tracing=True)
+
+    assert not result.failure, result
+    assert any("n1#1" in line and "fault at call 193" in line for line in result.lines), result

@@ -229,11 +229,11 @@ def _new_start(picture: Picture) -> str:
     A broker that boots with the data of an unfinished founding or join would wait for ever then, and `recover` does not
     continue from such a disk.
     """
-    announcements = {node: picture.said(node) for node in sorted(picture.listed)}
+    announcements = {node: picture.said(node) for node in sorted({*picture.listed, *picture.up})}
     unconfirmed = [node for node, said in announcements.items() if said and said.disk is DiskKind.UNCOMMITTED]
     lost = {node for node, hold in _holds(picture).items() if hold.kind is HoldKind.BLANK_DISK}
     blank = {node for node, said in announcements.items() if said and said.disk is DiskKind.BLANK}
-    if not unconfirmed or not picture.listed <= lost | blank | set(unconfirmed):
+    if not unconfirmed or not announcements.keys() <= lost | blank | set(unconfirmed):
         return ""
     used = names([node for node in announcements if node not in blank])
     return f"only if all data is gone for good, give {used} a new volume too, to start again empty"

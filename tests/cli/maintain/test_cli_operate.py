@@ -355,11 +355,12 @@ def test_h3_what_dies_with_a_node_is_listed(
     seen = View(frozenset(NODES), frozenset((A, B)))
     monkeypatch.setenv("RABBITMQ_NODENAME", A)
     monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(port))
-    bench.write_heartbeat(A, view=seen, notes=("412 queues at 2/3 replicas",))
+    bench.write_heartbeat(A, view=seen, notes=("412 queues at 2/3 replicas",), findings=(f"{C} ",))
     code, _, said = run("forget", "c", "--node", C, "--yes")
 
     assert code == 1
     assert "Last known: 412 queues at 2/3 replicas" in said
+    assert said.count("Last known") == 1, "nothing blocks its replacement"
     assert "LOST, their only copy is there (1): classic /fog audit\\x1b[2J." in said
     assert "Not seen from here: streams" in said
     assert "tasks" not in said

@@ -280,8 +280,9 @@ def test_explain_says_what_is_under_way_and_what_is_in_the_way(bench: Bench, run
     """Operation, pause, the monitor's facts and findings, and each member's state; in JSON the same."""
     wiped(bench)
     finding = "rabbit@c its disk was last on host1 and may return; this is host2"
+    findings = (finding, f"{B} ")  # nothing blocks the second
     bench.write_heartbeat(
-        A, view=View(frozenset(NODES), frozenset((A, B))), notes=("9 queues at 2/3",), findings=(finding,)
+        A, view=View(frozenset(NODES), frozenset((A, B))), notes=("9 queues at 2/3",), findings=findings
     )
     bench.store(A).apply(StartOperation(OperationKind.GROW, "", 90.0, "monitor rabbit@a", why="9 replicas missing"))
     run("pause", "--why", "maintenance")

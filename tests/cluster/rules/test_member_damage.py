@@ -64,6 +64,8 @@ def test_239_warns_that_the_sound_member_is_older_than_one_that_joined_since():
     assert f"recover --from {C}" in alone
     assert "LACKS" not in alone
     assert f"stop rabbit@d, and continue from the sound files of {C}. It was away, and LACKS" in beside
+    without_a_list = present[0], replace(present[1], listed=frozenset()), member("rabbit@d", **down)
+    assert "LACKS" not in fires(239, o.but(store=committed(*without_a_list))).held.do
 
 
 def test_276_is_held_with_its_obstacle():

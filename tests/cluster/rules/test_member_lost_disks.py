@@ -7,6 +7,7 @@ import pytest
 
 from rmqcluster.base.config.policy import Policy
 from rmqcluster.cluster.core import actions as act
+from rmqcluster.cluster.core import generations
 from rmqcluster.cluster.core.model import BrokerPhase, Disk, DiskKind, DiskReport, Exit, Marker, Purpose, Stage, View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.remarks import Blocker, BlockerKind
@@ -206,6 +207,7 @@ def test_240_offers_no_return_to_a_copy_from_before_its_join_had_ended():
     assert "OLD DISK" in hold.what
     assert "accept" not in hold.do
     assert "accept" in fires(240, observe(OLD)).held.do
+    assert "accept" in fires(240, observe(replace(OLD, marker=None))).held.do
 
 
 def test_240_the_advice_to_keep_the_newer_disk_names_the_members_to_stop():
@@ -279,7 +281,7 @@ def test_280_holds_a_disk_that_redis_alone_remembers_newer() -> None:
 def test_335_boots_what_was_restored_on_purpose() -> None:
     """335: all disks are older than Redis remembers: they start, and the reason says what it cost."""
     old, hints = replace(KNOWS_ALL, generation=5), {A: 50, B: 50, C: 50}
-    b, c = (says(n, cluster_id=ID, generation=5, generations=((A, 7),)) for n in (B, C))
+    b, c = (says(n, disk=DiskKind.AMNESIC, cluster_id=ID, generation=5, generations=((A, 7),)) for n in (B, C))
 
     restored = fires(335, observe(old, store=stored(b, c, generations=hints)), act.StartBroker)
     assert "restored from an older copy" in restored.reason
@@ -287,6 +289,28 @@ def test_335_boots_what_was_restored_on_purpose() -> None:
     assert decide(MEMBER_RULES, joiner).rule != 335
     for heard in ((), (b,), (b, says(C))):
         fires(280, observe(old, store=stored(*heard, generations=hints)))
+
+
+@pytest.mark.parametrize("disk", [DiskKind.BLANK, DiskKind.UNCOMMITTED])
+def test_a_copy_from_a_join_does_not_complete_a_restore_of_all_volumes(disk):
+    b, c = (says(n, disk=DiskKind.AMNESIC, cluster_id=ID, generation=5) for n in (B, C))
+    o = observe(replace(KNOWS_ALL, generation=5), store=stored(b, c, generations=dict.fromkeys((A, B, C), 50)))
+
+    assert generations.all_restored(o)
+    assert not generations.all_restored(o.but(store=replace(o.store, announcements={B: b, C: replace(c, disk=disk)})))
+
+
+@pytest.mark.parametrize("disk", [JOINING, FOUNDING])
+def test_the_word_of_redis_gives_up_a_copy_from_a_join_but_not_a_members_disk(disk):
+    store = committed(says(B), generations={A: 50})
+    of_another_cluster = replace(store, record=replace(store.record, cluster_id=OTHER_ID))
+    early = observe(replace(disk, generation=5), store=store)
+
+    assert generations.went_back(early)
+    assert not generations.went_back(early.but(disk=replace(disk, generation=50)))
+    assert not generations.went_back(early.but(store=of_another_cluster))
+    assert not generations.went_back(early.but(disk=replace(DATA, generation=5)))
+    assert dict(generations.memory(early.but(disk=replace(early.disk, went_back=True))))[A] == 50
 
 
 def test_280_takes_no_old_copy_for_a_witness() -> None:

@@ -157,7 +157,7 @@ def test_609_waits_briefly_when_no_other_disk_can_come() -> None:
         fires(610, observe(disk, broker=booting, store=stored(*others)))
 
 
-def test_609_a_member_outlives_a_joiner_that_never_finished_its_boot() -> None:
+def test_609_a_member_outlives_a_joiner_that_never_ran_with_a_majority() -> None:
     """609: such a disk has no record of whom it missed. It counts for the majority, and never loads the tables."""
     marker = Marker(ID, Stage.MEMBER, 1, members=(A, B, C), missed=(), generations=((B, 3),))
     joiner = says(B, disk=DiskKind.UNCOMMITTED, broker=STARTING, cluster_id=ID, generation=3, generations=((A, 5),))
@@ -168,7 +168,9 @@ def test_609_a_member_outlives_a_joiner_that_never_finished_its_boot() -> None:
         return fires(609, o, act.LoadTables).actions[0].missed
 
     assert asked(joiner) == {A: {B}, B: frozenset()}
-    for unknown in ({"disk": DiskKind.DATA}, {"listed": ALL}, {"generation": 2}, {"cluster_id": "another"}):
+    assert asked(replace(joiner, listed=ALL)) == {A: {B}, B: frozenset()}, "it booted, but saw no majority"
+    assert asked(replace(joiner, listed=ALL, missed=frozenset({A}))) == {A: frozenset(), B: {A}}
+    for unknown in ({"disk": DiskKind.DATA}, {"generation": 2}, {"cluster_id": "another"}):
         assert asked(replace(joiner, **unknown))[B] is None, unknown
     assert asked(joiner, replace(marker, members=(A, C))) == {A: {B}, B: {B}}, "it joined after my end"
     assert asked(joiner, replace(marker, missed=None)) == {A: None, B: None}

@@ -160,7 +160,23 @@ def test_a_joiner_renews_its_record_only_while_it_can_boot(disk):
     assert renews(unlisted)
     assert not renews(unlisted, is_held=True)
     assert not renews(watching(observe(disk, store=committed()), OWN_JOIN))
-    assert not renews(watching(observe(disk, store=committed(member(B, {B, C}, mutual=None))), OWN_JOIN))
+
+
+@pytest.mark.parametrize(
+    ("state", "may_serve"),
+    [
+        ({"view": None}, True),
+        ({}, True),
+        ({"view": View(frozenset({B, C}), frozenset({B}))}, False),
+        ({"view": None, "broker": BrokerPhase.STARTING}, False),
+        ({"mutual": False}, False),
+    ],
+    ids=["no answer", "peers not heard", "alone", "paused", "no member"],
+)
+def test_a_joiner_renews_its_record_unless_it_is_known_that_no_member_serves(state, may_serve):
+    unconfirmed = member(B, {B, C}, **{"mutual": None, **state})
+
+    assert bool(renews(watching(observe(BLANK, store=committed(unconfirmed)), OWN_JOIN))) is may_serve
 
 
 def test_a_stalled_join_keeps_its_record_for_the_boot_under_way_but_gets_no_other():

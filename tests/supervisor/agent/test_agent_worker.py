@@ -3,9 +3,9 @@
 import pytest
 
 from rmqcluster.cluster.core.actions import ReleaseLease, TakeLease
-from rmqcluster.cluster.core.model import Policy
+from rmqcluster.cluster.core.model import Policy, View
 from rmqcluster.cluster.core.records import Heartbeat
-from rmqcluster.supervisor.agent.store_worker import StoreWorker
+from rmqcluster.supervisor.agent.store_worker import LOOP_DEAD_SECONDS, StoreWorker
 from tests.support.builders.status_builder import said
 from tests.support.memory_store import MemoryState, MemoryStore
 
@@ -45,6 +45,22 @@ def test_a_lease_that_was_asked_for_before_the_last_reading_gets_a_new_epoch_in_
     worker.step()
 
     assert state.lease.epoch == 5
+
+
+def test_a_loop_that_hangs_no_longer_announces_whom_its_broker_sees() -> None:
+    clock = Clock()
+    state = MemoryState(clock.monotonic)
+    worker = StoreWorker(MemoryStore(state, "rabbit@a", "i", Policy()), Policy(), clock, "i")
+    both = frozenset({"rabbit@a", "rabbit@b"})
+    worker.announce(Heartbeat(said("rabbit@a", View(both, both), instance="i", mutual=True), False, False, False))
+    worker.step()
+    before = state.announcements["rabbit@a"]
+    clock.now += LOOP_DEAD_SECONDS + 2 * Policy().heartbeat_seconds
+    worker.step()
+    after = state.announcements["rabbit@a"]
+
+    assert (before.view.running, before.mutual) == (both, True)
+    assert (after.view, after.mutual) == (None, None)
 
 
 def test_the_countdown_of_an_operation_is_no_news() -> None:
