@@ -2,6 +2,6 @@
 
 from rmqcluster import _moved
 
-__version__ = "0.18.1"
+__version__ = "0.18.2"
 
 _moved.install()
