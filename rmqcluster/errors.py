@@ -109,6 +109,12 @@ class NotRunning(RmqclusterError):
     exit_code = ExitCode.UNREACHABLE
 
 
+class MemberHeld(NotRunning):
+    """A member was started, and waits for the operator."""
+
+    exit_code = ExitCode.IDENTITY
+
+
 class Busy(RmqclusterError):
     """Another process is working on the same thing, or the work is not finished yet. Trying again later may help."""
 

@@ -23,7 +23,7 @@ from rmqcluster.deploy.demo import layout
 from rmqcluster.deploy.demo.stamp import has_stamp
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.deploy.rollout.survey import progress_in
-from rmqcluster.errors import BrokerUnavailable, NotRunning
+from rmqcluster.errors import BrokerUnavailable, MemberHeld, NotRunning
 
 ANSWER_SECONDS = 2.0
 POLL_SECONDS = 0.15
@@ -101,7 +101,7 @@ def await_members(
     If `provisioned` is False, membership is enough, and the accounts may follow later.
 
     Raises NotRunning, with the end of the member's log, if a supervisor exits, or if no boot or copy has advanced for
-    `seconds`. It is also raised if a member stays held for `held_seconds`.
+    `seconds`. Raises MemberHeld if a member stays held for `held_seconds`.
     """
     began = time.monotonic()
     last_printed = dict[int, str]()  # the state that was last printed for each member
@@ -119,7 +119,7 @@ def await_members(
                 say(f"{time.monotonic() - began:6.1f} s  {state.node(number).name}  {description}")
             has_lasted = held_seconds is not None and time.monotonic() - changed_at[number] >= held_seconds
             if has_lasted and report and report.row.get("held"):
-                raise NotRunning(f"{state.node(number).name} was started, and is held. See: {DemoCommand('status')}")
+                raise MemberHeld(f"{state.node(number).name} was started, and is held. See: {DemoCommand('status')}")
         if first_report := next(filter(None, reports.values()), None):
             watch.follow(progress_in(first_report.document))
         unproven = {

@@ -335,8 +335,10 @@ def test_a_process_is_gone_with_its_last_thread() -> None:
 def test_a_lasting_hold_ends_the_wait_for_a_member(demo, monkeypatch):
     monkeypatch.setattr(watch, "read_report", lambda _: watch.MemberReport({}, {"held": "OLD DISK"}))
 
-    with pytest.raises(NotRunning, match="is held"):
+    with pytest.raises(NotRunning, match="is held") as raised:
         watch.await_members(demo, [1], print, 60.0, held_seconds=0.0)
+
+    assert raised.value.exit_code == 76
 
 
 @pytest.mark.parametrize(
