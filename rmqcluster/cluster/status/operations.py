@@ -184,7 +184,14 @@ def queues(picture: Picture) -> Iterator[Note]:
         if note.kind is NoteKind.SHORT and any(member.drained for member in picture.members):
             outlook = ""  # A drained member's replicas are only stopped, and start again when it is revived.
         fact = picture.quoted(shown(note.what)) if note.kind is NoteKind.LINK_DOWN else shown(note.what)
-        yield Note(fact, outlook, advice, harmless=note.kind.harmless, by_monitor=True)
+        is_essential = note.kind is NoteKind.LEADERLESS
+        yield Note(fact, outlook, advice, harmless=note.kind.harmless, essential=is_essential, by_monitor=True)
+
+
+def some_queues_stand_still(picture: Picture) -> bool:
+    """Tell whether the last inspection has found queues without a leader, which no election will give them soon."""
+    notes = picture.coordinator.notes if picture.coordinator is not None else ()
+    return any(note.kind is NoteKind.LEADERLESS for note in notes)
 
 
 def _on_swarm(advice: str) -> str:

@@ -279,7 +279,9 @@ def _headline(picture: Picture, verdict: Verdict, claims: Claims) -> str:
         reservation = "as far as tested: " if doubt else ""
         return f"HEALTHY  {reservation}{count} members {verb}.{doubt}"
     via = ""
-    if claims.can_publish and len(claims.open_members) < picture.total:
+    if operations.some_queues_stand_still(picture):
+        via = ", but some queues stand still"
+    elif claims.can_publish and len(claims.open_members) < picture.total:
         via = f", clients OK via {' '.join(map(short_name, claims.serving))}"
     last_loss_warning = " One more loss stops all quorum queues." if picture.serving == picture.needed > 1 else ""
     return f"DEGRADED  {count} members {verb}{via}.{last_loss_warning}{doubt}"

@@ -191,7 +191,11 @@ def test_what_dies_with_a_disk() -> None:
         ),
         (
             report(quorum("1", behind="bc", leader=None), quorum("2", behind="b"), running="a"),
-            ("1 queue at 1/3 replicas, 1 leaderless", "1 queue at 2/3 replicas"),
+            (
+                "1 queue at 1/3 replicas, 1 leaderless",
+                "1 queue at 2/3 replicas",
+                "no leader while too few of their members run: / 1",
+            ),
         ),
         (
             report(quorum("1", leader=None)),

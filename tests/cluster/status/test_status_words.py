@@ -9,6 +9,7 @@ from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Lease, Policy, 
 from rmqcluster.cluster.status.format import duration
 from rmqcluster.cluster.status.model import Sources, Verdict
 from rmqcluster.cluster.status.summary import summarise
+from rmqcluster.cluster.status.text import status_text
 from tests.support.builders.status_builder import (
     ALL,
     BOOTING,
@@ -88,6 +89,19 @@ def test_notes_of_others_than_the_lease_holder_do_not_count() -> None:
     assert status(store(known, lease=Lease(A, "i", 14))).verdict is Verdict.HEALTHY
     assert status(store(known)).verdict is Verdict.HEALTHY
     assert status(store(known, lease=Lease(B, "i", 14))).verdict is Verdict.DEGRADED
+
+
+def test_clients_are_not_called_ok_while_some_queues_have_no_majority() -> None:
+    standstill = "no leader while too few of their members run: / orders"
+    crowd = tuple(f"{count} queues at 2/3 replicas" for count in range(2, 20))
+
+    def without_c(*notes):
+        seen = view(A, B)
+        return status(store({A: said(A, seen, notes=notes), B: said(B, seen)}, lease=Lease(A, "i", 14)))
+
+    assert "clients OK" in without_c(*crowd).headline
+    assert "members serve, but some queues stand still." in without_c(*crowd, standstill).headline
+    assert standstill in status_text(without_c(*crowd, standstill))
 
 
 def test_recover_is_not_offered_while_anything_is_unknown() -> None:

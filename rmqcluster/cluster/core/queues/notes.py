@@ -179,6 +179,9 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
         yield from (QueueNote(text, kind=NoteKind.SHORT) for text in shortages)
     elif leaderless:
         yield QueueNote(f"all replicas present, {len(leaderless)} leaderless")
+    without_majority = (queue for queue in leaderless if len(queue.members & report.running) <= len(queue.members) // 2)
+    if labels := [queue.label for queue in without_majority]:
+        yield QueueNote(f"no leader while too few of their members run: {_listed(labels)}", kind=NoteKind.LEADERLESS)
     if lasting_labels := [queue.label for queue in leaderless if queue.stays_leaderless and not queue.untracked]:
         yield QueueNote(
             f"no leader for over a minute though a majority of their members runs: {_listed(lasting_labels)}",
