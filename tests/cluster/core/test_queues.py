@@ -7,7 +7,7 @@ import pytest
 from rmqcluster.cluster.core.queues import facts as q
 from rmqcluster.cluster.core.queues import growth
 from rmqcluster.cluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport
-from rmqcluster.cluster.core.queues.notes import full
+from rmqcluster.cluster.core.queues.notes import LOST_REPLICAS, full
 from tests.support.builders.remark_builder import notes_as_sent
 from tests.support.builders.rule_builder import measured
 
@@ -194,7 +194,7 @@ def test_what_dies_with_a_disk() -> None:
             (
                 "1 queue at 1/3 replicas, 1 leaderless",
                 "1 queue at 2/3 replicas",
-                "no leader while too few of their members run: / 1",
+                "no leader has a majority of working replicas: / 1, 2 DO: " + LOST_REPLICAS,
             ),
         ),
         (

@@ -164,6 +164,17 @@ def test_a_replica_that_the_others_cannot_replace_is_only_restarted(reason):
     assert any("NOT REBUILT" in note.what for note in notes_of(o))
 
 
+@pytest.mark.parametrize("leader", [A, None])
+def test_a_queue_whose_followers_both_keep_crashing_gets_the_last_resort_and_no_restart(leader):
+    queue = replace(SHORT, leader=leader, stays_leaderless=leader is None)
+    both = seeing(CRASHING, replace(CRASHING, node=B), queues=[queue], accepted_damage=frozenset({B, C}))
+
+    [note] = [note for note in notes_of(both) if note.kind is NoteKind.LEADERLESS]
+    assert "A queue has lost most of its replicas" in note.do
+    assert "some queues stand still" in status_of(both).headline
+    assert "some queues stand still" not in status_of(seeing(CRASHING)).headline
+
+
 def test_damage_that_the_operator_has_accepted_is_no_sign_of_a_common_cause():
     o = seeing(CRASHING, replace(REPLICA, node=B, name="other"), accepted_damage=frozenset({B, C}))
 

@@ -92,7 +92,7 @@ def test_notes_of_others_than_the_lease_holder_do_not_count() -> None:
 
 
 def test_clients_are_not_called_ok_while_some_queues_have_no_majority() -> None:
-    standstill = "no leader while too few of their members run: / orders"
+    standstill = "no leader has a majority of working replicas: / orders"
     crowd = tuple(f"{count} queues at 2/3 replicas" for count in range(2, 20))
 
     def without_c(*notes):

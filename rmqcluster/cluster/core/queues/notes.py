@@ -36,6 +36,7 @@ ROWS_SHOWN = 3
 UNLESS_SLOW = "rule out overload, then "
 # A stream's replica tells its writer the address that its own host's name resolves to. No restart corrects that.
 UNLESS_BLOCKED = "rule out overload, blocked ports 6000 to 6500, and an old address in DNS or /etc/hosts, then "
+LOST_REPLICAS = 'if the other replicas are lost, see "A queue has lost most of its replicas" in docs/troubleshooting.md'
 PRUNE = Advice("to remove them: ", Command("provision --prune"))
 
 
@@ -179,10 +180,14 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
         yield from (QueueNote(text, kind=NoteKind.SHORT) for text in shortages)
     elif leaderless:
         yield QueueNote(f"all replicas present, {len(leaderless)} leaderless")
-    without_majority = (queue for queue in leaderless if len(queue.members & report.running) <= len(queue.members) // 2)
-    if labels := [queue.label for queue in without_majority]:
-        yield QueueNote(f"no leader while too few of their members run: {_listed(labels)}", kind=NoteKind.LEADERLESS)
-    if lasting_labels := [queue.label for queue in leaderless if queue.stays_leaderless and not queue.untracked]:
+    standing = sorted(queue.label for queue in part_faults.without_majority(report))
+    if standing:
+        yield QueueNote(
+            f"no leader has a majority of working replicas: {_listed(standing)}", LOST_REPLICAS, NoteKind.LEADERLESS
+        )
+    # A restart does not help the queues above, and would stop their last sound replica.
+    lasting = {queue.label for queue in leaderless if queue.stays_leaderless and not queue.untracked}
+    if lasting_labels := sorted(lasting.difference(standing)):
         yield QueueNote(
             f"no leader for over a minute though a majority of their members runs: {_listed(lasting_labels)}",
             steps(

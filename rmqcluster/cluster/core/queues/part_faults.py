@@ -55,6 +55,20 @@ def replicas_to_repair(report: QueueReport) -> set[tuple[str, str, str]]:
     return {(replica.vhost, replica.name, replica.node) for replica in replicas}
 
 
+def without_majority(report: QueueReport) -> list[QueueFacts]:
+    """Return the queues and streams that confirm nothing, because too many replicas are away or keep crashing.
+
+    The broker may still name a leader for such a queue.
+    """
+    crashing = {(part.vhost, part.name, part.node) for part in report.down_parts if part.has_crashed and part.lasting}
+
+    def has_majority(queue: QueueFacts) -> bool:
+        working = [node for node in queue.members & report.running if (queue.vhost, queue.name, node) not in crashing]
+        return len(working) > len(queue.members) // 2
+
+    return [queue for queue in report.queues if queue.is_replicated and queue.members and not has_majority(queue)]
+
+
 @cache_last
 def _unusable(report: QueueReport) -> Mapping[DownPart, str]:
     """Return each replica that keeps crashing or has diverged, with the reason why it must not be rebuilt, or ""."""
