@@ -45,9 +45,32 @@ def test_the_majority_serves_again_when_one_end_dies(world):
     assert world.processes[END].broker.view().running == {END, BETWEEN}
 
 
+def test_a_restart_of_the_paused_end_helps_when_the_other_has_died_and_the_third_boots(world):
+    for node in (OTHER_END, BETWEEN):
+        world.processes[node].kill()
+    world.parted = frozenset()
+    world.start(BETWEEN)
+    run_for(world, 30)
+    world.processes[END].broker.crash("stopped by the operator")
+    run_for(world, 90)
+
+    assert world.processes[END].broker.view().running == {END, BETWEEN}
+    assert world.processes[END].broker.serves
+
+
 def test_both_stay_paused_when_the_member_that_ran_last_dies(world):
     world.processes[BETWEEN].kill()
     world.parted = frozenset()
     run_for(world, 120)
 
     assert are_both_paused(world)
+
+
+def test_a_cut_from_a_member_that_is_down_pauses_nobody():
+    world = running_cluster(version="3.10.8")
+    world.processes[OTHER_END].kill()
+    world.parted = frozenset({END, OTHER_END})
+    world.changed()
+    run_for(world, 5)
+
+    assert world.processes[END].broker.view().running == {END, BETWEEN}
