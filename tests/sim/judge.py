@@ -76,7 +76,9 @@ def pending_decision(world: "World", node: str) -> str:
 
 def _has_data_of_former_member(disk: SimDisk, cluster: Cluster) -> bool:
     """Was it a member of another cluster, or forgotten by this one? What is old or cut short is no loss."""
-    if disk.db is None or disk.db.is_member or disk.marker is None or disk.marker.stage is not Stage.MEMBER:
+    if disk.db is None or disk.marker is None or disk.marker.stage is not Stage.MEMBER:
+        return False
+    if disk.db.cluster is cluster and disk.db.is_member:
         return False
     return disk.marker.cluster_id != cluster.founding_id or not (disk.db.old or disk.db.shortened)
 

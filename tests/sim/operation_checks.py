@@ -185,7 +185,10 @@ class ActChecker:
         is_lost = db is not None and (db.old or db.shortened or db.names_damage)
         if not asked and not worthless and not is_lost:  # what may be emptied may be kept as well
             raise Violation("S2", f"{process.instance} puts its data aside and nobody asked")
-        if db is None or (db.is_member and db.cluster.founding_id in self.world.checker.committed):
+        committed = self.world.checker.committed
+        # Redis may have lost the commit of a cluster that never had accounts, and another may have been founded since.
+        is_superseded = db is not None and db.cluster.founding_id in committed[:-1] and not db.cluster.stamp
+        if db is None or (db.is_member and db.cluster.founding_id in committed and not (asked and is_superseded)):
             raise Violation("S2", f"{process.instance} puts the data of a listed member aside")
         self.aside.append(process.node)
 

@@ -150,3 +150,10 @@ def test_a_supervisor_that_stands_still_twice_is_healthy_in_between() -> None:
 
     assert not result.failure, result
     assert any("n1#1" in line and "fault at call 193" in line for line in result.lines), result
+
+
+def test_the_only_witness_of_a_commit_that_redis_has_lost_is_held_beside_the_next_founding() -> None:
+    result = run_seed(5362691, tracing=True)
+
+    assert not result.failure, result
+    assert any("n2#6" in line and "FOREIGN VOLUME" in line for line in result.lines), result
