@@ -117,14 +117,14 @@ class Tables:
     def _is_half_parted(self, broker: "SimBroker") -> bool:
         """A third one sees both ends of a cut: with `pause_minority` they pause until the entire cluster is there.
 
-        It sees no end whose broker is down or has not joined (`check_partial_partition` of `rabbit_node_monitor`).
+        It sees no end whose broker is down (`check_partial_partition` of `rabbit_node_monitor`).
         """
         world = self._world
         cuts = [cut.owners for cut in world.links.active if cut.has_parted_brokers and len(cut.owners) == 2]
         if any(b.serves and b.name not in world.parted for b in world.brokers()):
             cuts.append(world.parted)
-        joined = {b.name for b in world.brokers() if b.phase is not BrokerPhase.DOWN and b.disk.db is not None}
-        return any(broker.name in ends and joined.issuperset(ends) for ends in cuts)
+        up = {b.name for b in world.brokers() if b.phase is not BrokerPhase.DOWN}
+        return any(broker.name in ends and up.issuperset(ends) for ends in cuts)
 
     def would_wait_for(self, disks: Iterable["SimDisk"]) -> bool:
         """Is a disk lost? After a one-way cut two brokers wait for the entire cluster, and the one without its disk for
