@@ -319,5 +319,6 @@ def test_a_restore_waits_until_the_members_have_room(place, run, monkeypatch):
         run("restore", "b.zip", "--queue", "orders", "--into", "saved")
     finally:
         evaluate(place, set_limit.format(limit), "orders")
+        place.await_room()
     assert waits[:3] == [0, 0, 0]
     assert place.numbers("saved") == [0]

@@ -169,6 +169,7 @@ def test_a_disk_that_fills_after_the_plan_stops_a_conversion_before_it_disconnec
         code = run(["convert", "--vhost", place.vhost, "--yes", "source"])
     finally:
         evaluate(place, f"rabbit_disk_monitor:set_disk_free_limit({limit})")
+        place.await_room()
 
     output = "".join(capsys.readouterr())
     assert "disconnecting clients" not in output
@@ -212,6 +213,7 @@ def disk_reading(place, free):
         yield
     finally:
         evaluate(place, "rabbit_disk_monitor:set_enabled(true)")
+        place.await_room()
 
 
 @contextmanager

@@ -10,6 +10,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.cli.main import run
 from rmqcluster.client import Server, Servers
+from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
 from rmqcluster.operate.transfer.link import RawLink
 from rmqcluster.operate.transfer.mover import Mover
@@ -121,6 +122,19 @@ class Place:
 
     def await_count(self, queue, count):
         wait_until(lambda: self.count(queue) == count, PATIENCE_SECONDS, f"{count} messages in {queue}")
+
+    def await_room(self):
+        """Waits until the management API has forgotten a test's limit or reading, which would stop the next move.
+
+        Its figures are seconds old, so they may show room now and the test's shortage only afterwards.
+        """
+        uptime = int(self.cluster.ctl(1, "eval", "element(1, erlang:statistics(wall_clock))."))
+
+        def shows_room():
+            is_newer = self.admin.rows("/api/nodes?columns=uptime")[0].get("uptime", 0) > uptime
+            return is_newer and all((member.spare_disk or 0) > 0 for member in MemberRooms(self.admin)())
+
+        wait_until(shows_room, PATIENCE_SECONDS, "the statistics show room again")
 
     def numbers(self, queue):
         """Takes them out, with pika."""
