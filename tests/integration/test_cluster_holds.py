@@ -1,6 +1,6 @@
 """Holds whose end depends on RabbitMQ's files: the DO lines lead to HEALTHY, and every message can be read.
 
-`tests/sim/test_sim_holds.py` follows the advice of all other holds.
+`tests/sim/test_sim_holds*.py` follow the advice of all other holds.
 """
 
 import json

@@ -15,7 +15,7 @@ DO = " DO: "  # separates a fact from its advice, where both are sent as one tex
 
 class HoldKind(StrEnum):
     """Why a member is held. For each but OTHER, a test follows its advice to the end; see
-    `tests/sim/test_sim_holds.py`.
+    `tests/sim/test_sim_holds*.py`.
     """
 
     OTHER = auto()  # a hold of an earlier or later release that we do not recognise; it permits nothing
