@@ -66,6 +66,21 @@ def test_a_majority_serves_again_when_one_end_of_a_partial_partition_dies(half_p
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+def test_a_majority_serves_again_when_one_end_dies_and_the_third_member_restarts(half_parted: Cluster) -> None:
+    """The third has outlived both ends, so it loads its tables and runs, although its only peer is paused."""
+    cluster = half_parted
+    cluster.kill(2, 3)
+    cluster.start(3)
+
+    wait_until(lambda: cluster.logged(1, "stays paused after a partial"), 3 * TWO_CHECKS_SECONDS, "the end restarts")
+    wait_until(lambda: cluster.amqp_is_open(1), PATIENCE_SECONDS, "it serves")
+    publish_confirmed(cluster, 1, [b"after"])
+    with cluster.channel(3) as channel:
+        assert set(drain(channel, "tasks.normal")) == {b"before", b"after"}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_only_the_operator_gives_up_the_member_that_ran_last(half_parted: Cluster) -> None:
     cluster = half_parted
     brokers = [cluster.broker_pid(n) for n in (1, 2)]

@@ -39,8 +39,11 @@ class Tables:
         return [b for b in there if not self.are_apart(b.name, asked_by)]
 
     def may_boot(self, db: "Db", name: str) -> bool:
-        """A pair has no `pause_minority`: who is alone boots and commits."""
-        return not self._needs_majority or self._world.has_majority(db, name)
+        """A pair has no `pause_minority`: who is alone boots and commits. So does who reaches enough paused ends."""
+        if not self._needs_majority or self._world.has_majority(db, name):
+            return True
+        reached = self._reached(db, name)
+        return any(b.is_paused and b.awaits_all for b in reached) and len(reached) > len(db.cluster.members) // 2
 
     def woke(self, broker: "SimBroker") -> None:
         """It learns at once whose connections were closed while it stood still."""

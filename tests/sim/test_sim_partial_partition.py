@@ -45,13 +45,11 @@ def test_the_majority_serves_again_when_one_end_dies(world):
     assert world.processes[END].broker.view().running == {END, BETWEEN}
 
 
-def test_a_restart_of_the_paused_end_helps_when_the_other_has_died_and_the_third_boots(world):
+def test_the_majority_serves_again_when_one_end_dies_and_the_third_restarts(world):
     for node in (OTHER_END, BETWEEN):
         world.processes[node].kill()
     world.parted = frozenset()
     world.start(BETWEEN)
-    run_for(world, 30)
-    world.processes[END].broker.crash("stopped by the operator")
     run_for(world, 90)
 
     assert world.processes[END].broker.view().running == {END, BETWEEN}
