@@ -301,9 +301,19 @@ def was_in_company(o: Observation) -> bool:
 
 
 def arrived(o: Observation) -> bool:
-    """Tell whether a member of the committed cluster lists this joiner, whichever cluster it was told to join."""
+    """Tell whether this joiner seems to be in the committed cluster, whichever cluster it was told to join.
+
+    That is so if a member lists it. Until one of that cluster's disks is a member's, their lists may be from before
+    the join, so it is enough that the joiner's own marker lists one of them.
+    """
     committed = committed_id(o)
-    return committed is not None and any(others(o)[node].cluster_id == committed for node in listed_by(o))
+    if committed is None:
+        return False
+    disks = {node: peer.disk for node, peer in others(o).items() if peer.cluster_id == committed}
+    if DiskKind.DATA in disks.values():
+        return any(node in disks for node in listed_by(o))
+    recorded_members = o.disk.marker.members if o.disk.marker is not None else ()
+    return any(disks.get(node) is DiskKind.UNCOMMITTED for node in recorded_members)
 
 
 def listed_by_strangers(o: Observation) -> list[str]:

@@ -78,15 +78,26 @@ def missed_now(view: View, before: tuple[str, ...] | None) -> tuple[str, ...] | 
     return tuple(sorted(view.members - view.running)) if view.sees_majority() else before
 
 
+def announced_missed(o: Observation) -> frozenset[str] | None:
+    """Return whom this member announces as missed, or None if that is unknown.
+
+    From a joiner, None has to mean that it never ran with a majority (see `missed_with_joiners`). So it announces its
+    record even while it cannot tell whether its disk is current, which every reader checks for itself.
+    """
+    return _recorded_missed(o) if o.disk.kind is DiskKind.UNCOMMITTED else missed_by(o)[o.me]
+
+
+def _recorded_missed(o: Observation) -> frozenset[str] | None:
+    marker = o.disk.marker
+    return None if marker is None or marker.missed is None else frozenset(marker.missed)
+
+
 def missed_by(o: Observation) -> Missed:
     """Return whom each member missed, according to this member's marker and the others' announcements.
 
     The entry is None for a disk that may be an old copy, because whom it missed since the copy is unknown.
     """
-    own_missed = o.disk.marker.missed if o.disk.marker is not None else None
-    missed_by_node = {node: peer.missed for node, peer in evidence.others(o).items()} | {
-        o.me: None if own_missed is None else frozenset(own_missed)
-    }
+    missed_by_node = {node: peer.missed for node, peer in evidence.others(o).items()} | {o.me: _recorded_missed(o)}
     return {node: missed if is_current(o, node) else None for node, missed in missed_by_node.items()}
 
 

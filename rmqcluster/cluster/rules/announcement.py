@@ -11,7 +11,7 @@ from rmqcluster.cluster.core import evidence, limping, renewal, upkeep
 from rmqcluster.cluster.core.adoption import consent_heard
 from rmqcluster.cluster.core.generations import memory
 from rmqcluster.cluster.core.hosts import own_address
-from rmqcluster.cluster.core.mnesia import has_blank_disk, missed_by, missed_now
+from rmqcluster.cluster.core.mnesia import announced_missed, has_blank_disk, missed_now
 from rmqcluster.cluster.core.model import (
     Announcement,
     BrokerPhase,
@@ -90,7 +90,7 @@ def announcement(
         origin=identity.origin,
         applications=identity.applications,
         covers=o.broker.covers,
-        missed=missed_by(o)[o.me],
+        missed=announced_missed(o),
         drained=o.drained,
         notes=notes if holds_lease else (),
         inspected_seconds=inspected_seconds(o),

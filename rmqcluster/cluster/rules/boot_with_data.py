@@ -73,8 +73,8 @@ def join_may_have_succeeded(o: Observation) -> bool:
     """Tell whether this disk holds an unfinished join that may have succeeded, so that it must not be emptied.
 
     That is so if members list this node, or have not all said whom they list. It is also so if the node had peers in
-    the cluster that is committed or claimed now, because the founder may have counted it towards its majority. It
-    is never so once its broker was seen running outside the cluster (`o.strayed`).
+    the cluster that is committed or claimed now, because the founder may have counted it towards its majority, even if
+    its marker names another. It is never so once its broker was seen running outside the cluster (`o.strayed`).
 
     A node that confirmed members do not list, and nobody else does, was forgotten before it became a member. Such
     negative evidence counts only once the announcements must be newer than the join.
@@ -88,7 +88,7 @@ def join_may_have_succeeded(o: Observation) -> bool:
     is_current_cluster = evidence.is_committed(o) or (
         o.store is not None and evidence.target_cluster_id(o) == o.disk.cluster_id
     )
-    may_be_listed = bool(evidence.listed_by(o)) or not evidence.all_said_whom_they_list(o)
+    may_be_listed = bool(evidence.listed_by(o)) or evidence.arrived(o) or not evidence.all_said_whom_they_list(o)
     return is_unfinished_join and (
         may_be_listed or (is_current_cluster and (evidence.was_in_company(o) or not announcements_are_newer))
     )

@@ -43,7 +43,7 @@ def founding_boot(o: Observation) -> bool:
 
 
 def cluster_committed(o: Observation) -> bool:
-    """Tell whether this disk's cluster is committed, or members of the committed cluster list this joiner."""
+    """Tell whether this disk's cluster is committed, or this joiner has arrived in the one that is."""
     return evidence.is_committed(o) or (evidence.stage(o) is Stage.JOINING and evidence.arrived(o))
 
 

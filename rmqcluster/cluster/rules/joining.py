@@ -49,7 +49,7 @@ def meant_for_another_cluster(o: Observation) -> bool:
 
 
 def _may_have_arrived(o: Observation) -> bool:
-    """Tell whether a member of the committed cluster lists this node, and may mean this disk.
+    """Tell whether this node seems to be in the committed cluster, and with this disk.
 
     A broker that is still booting to join through a node whose broker is down has arrived nowhere.
     """

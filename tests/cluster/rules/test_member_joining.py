@@ -2,8 +2,10 @@
 
 from dataclasses import replace
 
+import pytest
+
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.model import JoinMode, Marker, Policy, Purpose, Stage, View
+from rmqcluster.cluster.core.model import DiskKind, JoinMode, Marker, Policy, Purpose, Stage, View
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
@@ -37,6 +39,24 @@ def test_570_kills_who_was_misled() -> None:
     disk = replace(JOINING, marker=Marker(OTHER_ID, Stage.JOINING, 1))
 
     fires(570, joiner(STARTING, disk=disk, store=joinable()), act.KillBroker)
+
+
+@pytest.mark.parametrize(
+    ("founder", "recorded", "is_kept"),
+    [
+        pytest.param({}, (A, B, C), True, id="the founder has not recorded it yet"),
+        pytest.param({}, (A, C), False, id="it never met the founder"),
+        pytest.param({"disk": DiskKind.DATA}, (A, B, C), False, id="a member's list counts"),
+        pytest.param({"cluster_id": OTHER_ID}, (A, B, C), False, id="that founder is of the abandoned founding"),
+    ],
+)
+def test_a_joiner_keeps_data_that_an_unconfirmed_founder_may_need(founder, recorded, is_kept):
+    disk = replace(JOINING, marker=Marker(OTHER_ID, Stage.JOINING, 1, members=recorded))
+    booting = says(B, disk=DiskKind.UNCOMMITTED, broker=STARTING, cluster_id=ID, listed=frozenset({B, C}))
+    store = stored(replace(booting, **founder), record=committed().record)
+
+    assert (decide(MEMBER_RULES, joiner(READY, disk=disk, store=store)).rule != 570) == is_kept
+    assert (decide(MEMBER_RULES, observe(disk, store=store)).rule == 370) == is_kept
 
 
 def test_570_kills_who_waits_for_a_founder_that_has_given_up():

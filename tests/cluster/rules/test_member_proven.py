@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.mnesia import APART, STANDING
+from rmqcluster.cluster.core.mnesia import APART, STANDING, announced_missed
 from rmqcluster.cluster.core.model import (
     Announcement,
     Disk,
@@ -155,6 +155,18 @@ def test_609_waits_briefly_when_no_other_disk_can_come() -> None:
         (starts, member(C, ALL, broker=DOWN)),
     ):
         fires(610, observe(disk, broker=booting, store=stored(*others)))
+
+
+def test_a_joiner_announces_whom_it_missed_before_it_knows_its_disk_to_be_current() -> None:
+    """Otherwise its peers would take it for one that never ran with a majority, and might load older tables."""
+    marker = Marker(ID, Stage.JOINING, 1, members=(A, B, C), missed=(B,))
+
+    def announced(marker):
+        return announced_missed(observe(replace(KNOWS_ALL, marker=marker), store=None))
+
+    assert announced(marker) == {B}
+    assert announced(replace(marker, missed=None)) is None
+    assert announced(replace(marker, stage=Stage.MEMBER)) is None
 
 
 def test_609_a_member_outlives_a_joiner_that_never_ran_with_a_majority() -> None:
