@@ -44,7 +44,7 @@ class StatusChecker:
             self._wrong = {what: self._wrong.get(what, now + seconds) for what, seconds in self._troubles()}
         self._down_since = {node: self._down_since.get(node, now) for node in self._down()}
         lasting = [what for what, due in self._wrong.items() if due <= now]
-        down = {node for node, since in self._down_since.items() if now - since > self._noticed_seconds()}
+        down = {node for node in self._down_since if now - self._down_for_certain(node) > self._noticed_seconds()}
         if not (lasting or down) or now - self._read_at.get(process.instance, -READS_SECONDS) < READS_SECONDS:
             return
         self._read_at[process.instance] = now
@@ -62,6 +62,11 @@ class StatusChecker:
         policy = self._world.policy
         answer_seconds = max(ANSWER_SECONDS_MIN, 2 * policy.heartbeat_seconds)
         return SILENT_SECONDS + answer_seconds + policy.ttl_seconds + believed_seconds(policy)
+
+    def _down_for_certain(self, node: str) -> float:
+        """Since when it has not served. Its broker may have been ready for a moment between two looks."""
+        process = self._world.processes.get(node)
+        return max(self._down_since[node], process.broker.ready_at if process is not None else 0.0)
 
     def _down(self) -> set[str]:
         return set(self._world.names) - {broker.name for broker in self._world.brokers() if broker.serves}

@@ -148,6 +148,10 @@ class Announcement:
         """Whether the node's disk belongs to an existing cluster, so that no new cluster may be founded beside it."""
         return self.disk in (DiskKind.DATA, DiskKind.UNMARKED, DiskKind.AMNESIC, DiskKind.RENAMED)
 
+    def without_view(self) -> "Announcement":
+        """Return a copy that leaves open whether the broker answers, and whom it sees and reaches."""
+        return replace(self, view=None, mutual=None, answers=None, reaches=None)
+
 
 @dataclass(frozen=True, slots=True)
 class Claim:

@@ -213,7 +213,7 @@ class StoreWorker:
         if started_at - self._announced_at > max(LOOP_DEAD_SECONDS, 2 * self._policy.heartbeat_seconds):
             # The loop seems to hang, so let the registration, the lease and the claim expire. Whom its broker sees is
             # no longer known either.
-            unknown = replace(heartbeat.announcement, view=None, mutual=None)
+            unknown = heartbeat.announcement.without_view()
             heartbeat = replace(heartbeat, announcement=unknown, registered=False, keep_lease=False, keep_claim=False)
         announcement = heartbeat.announcement
         numbered = replace(announcement, beat_sequence=self._sequence)

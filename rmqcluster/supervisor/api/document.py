@@ -32,7 +32,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
     if store is not None and now - store.at > believed_seconds(observation.policy):
         store = replace(store, announcements={})
     if now - snapshot.tick_at > believed_seconds(observation.policy):
-        announcement = replace(announcement, view=None, mutual=None, answers=None, reaches=None)
+        announcement = announcement.without_view()
         peer_views = {}
         link_reports = {}
     peers = observation.disk.marker.peers if observation.disk.marker else ()

@@ -52,15 +52,15 @@ def test_a_loop_that_hangs_no_longer_announces_whom_its_broker_sees() -> None:
     state = MemoryState(clock.monotonic)
     worker = StoreWorker(MemoryStore(state, "rabbit@a", "i", Policy()), Policy(), clock, "i")
     both = frozenset({"rabbit@a", "rabbit@b"})
-    worker.announce(Heartbeat(said("rabbit@a", View(both, both), instance="i", mutual=True), False, False, False))
+    worker.announce(Heartbeat(said("rabbit@a", View(both, both), instance="i", answers=True), False, False, False))
     worker.step()
     before = state.announcements["rabbit@a"]
     clock.now += LOOP_DEAD_SECONDS + 2 * Policy().heartbeat_seconds
     worker.step()
     after = state.announcements["rabbit@a"]
 
-    assert (before.view.running, before.mutual) == (both, True)
-    assert (after.view, after.mutual) == (None, None)
+    assert (before.view.running, before.mutual, before.answers, before.reaches) == (both, True, True, ("rabbit@b",))
+    assert (after.view, after.mutual, after.answers, after.reaches) == (None, None, None, None)
 
 
 def test_the_countdown_of_an_operation_is_no_news() -> None:
