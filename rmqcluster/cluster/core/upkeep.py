@@ -13,7 +13,7 @@ from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.cluster.core.operations import KINDS, Operation, OperationKind
 from rmqcluster.cluster.core.queues import facts as queue_facts
-from rmqcluster.cluster.core.queues import growth
+from rmqcluster.cluster.core.queues import growth, part_faults
 from rmqcluster.cluster.core.remarks import Blocker, BlockerKind
 from rmqcluster.cluster.core.versions import join_refusal
 
@@ -316,7 +316,6 @@ def needed_disk(o: Observation, node: str) -> Blocker | None:
     if o.queues is None or not is_current(o):
         return None
     report = o.queues
-    crashed = {(part.vhost, part.name, part.node) for part in report.down_parts if part.is_unusable and part.lasting}
     without_data = {*wiped(o), *damaged(o)}
 
     def needs_it(queue: queue_facts.QueueFacts) -> bool:
@@ -324,8 +323,7 @@ def needed_disk(o: Observation, node: str) -> Blocker | None:
         others = queue.members - {node} - without_data
         if node not in queue.members or len(queue.members) == 1 or not others <= report.running:
             return False
-        working = [other for other in others if (queue.vhost, queue.name, other) not in crashed]
-        return queue.stays_leaderless or len(working) <= len(queue.members) // 2
+        return queue.stays_leaderless or not part_faults.works_with(queue, others, report)
 
     labels = listed(tuple(queue.label for queue in report.queues if needs_it(queue)))
     return Blocker(node, f"its old disk is needed for a majority of {labels}", BlockerKind.NEEDED) if labels else None

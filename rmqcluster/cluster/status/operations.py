@@ -188,10 +188,10 @@ def queues(picture: Picture) -> Iterator[Note]:
         yield Note(fact, outlook, advice, harmless=note.kind.harmless, essential=is_essential, by_monitor=True)
 
 
-def some_queues_stand_still(picture: Picture) -> bool:
-    """Tell whether the last inspection has found queues without a leader, which no election will give them soon."""
+def inspection_found(picture: Picture, kind: NoteKind) -> bool:
+    """Tell whether the last inspection of the queues has a note of this kind."""
     notes = picture.coordinator.notes if picture.coordinator is not None else ()
-    return any(note.kind is NoteKind.LEADERLESS for note in notes)
+    return any(note.kind is kind for note in notes)
 
 
 def _on_swarm(advice: str) -> str:

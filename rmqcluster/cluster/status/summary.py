@@ -11,6 +11,7 @@ from rmqcluster.base.commands import Advice, Command
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import in_words
 from rmqcluster.cluster.core.records import Moved
+from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import absence as absence
 from rmqcluster.cluster.status import checks as checks
 from rmqcluster.cluster.status import (
@@ -279,9 +280,10 @@ def _headline(picture: Picture, verdict: Verdict, claims: Claims) -> str:
         reservation = "as far as tested: " if doubt else ""
         return f"HEALTHY  {reservation}{count} members {verb}.{doubt}"
     via = ""
-    if operations.some_queues_stand_still(picture):
+    may_be_stalled = operations.inspection_found(picture, NoteKind.STUCK)
+    if operations.inspection_found(picture, NoteKind.LEADERLESS):
         via = ", but some queues stand still"
-    elif claims.can_publish and len(claims.open_members) < picture.total:
+    elif claims.can_publish and len(claims.open_members) < picture.total and not may_be_stalled:
         via = f", clients OK via {' '.join(map(short_name, claims.serving))}"
     last_loss_warning = " One more loss stops all quorum queues." if picture.serving == picture.needed > 1 else ""
     return f"DEGRADED  {count} members {verb}{via}.{last_loss_warning}{doubt}"

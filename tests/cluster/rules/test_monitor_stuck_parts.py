@@ -175,6 +175,22 @@ def test_a_queue_whose_followers_both_keep_crashing_gets_the_last_resort_and_no_
     assert "some queues stand still" not in status_of(seeing(CRASHING)).headline
 
 
+def test_diverged_replicas_do_not_count_towards_a_majority():
+    diverged = replace(REPLICA, state=PartState.DAMAGED)
+
+    assert "some queues stand still" in status_of(seeing(diverged, replace(diverged, node=B))).headline
+    assert "some queues stand still" not in status_of(seeing(diverged)).headline
+
+
+def test_no_repair_is_advised_for_a_single_replica_whose_member_is_away():
+    single = queue("tasks", members={C})
+    away = seeing(queues=[replace(single, leader=None, online=frozenset())], running=ALL - {C})
+    crashing = seeing(CRASHING, queues=[replace(single, leader=None)])
+
+    assert NoteKind.LEADERLESS not in {note.kind for note in notes_of(away)}
+    assert NoteKind.LEADERLESS in {note.kind for note in notes_of(crashing)}
+
+
 def test_damage_that_the_operator_has_accepted_is_no_sign_of_a_common_cause():
     o = seeing(CRASHING, replace(REPLICA, node=B, name="other"), accepted_damage=frozenset({B, C}))
 

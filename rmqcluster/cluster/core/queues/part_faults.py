@@ -55,18 +55,27 @@ def replicas_to_repair(report: QueueReport) -> set[tuple[str, str, str]]:
     return {(replica.vhost, replica.name, replica.node) for replica in replicas}
 
 
+def works_with(queue: QueueFacts, nodes: frozenset[str], report: QueueReport) -> bool:
+    """Tell whether the queue's replicas on `nodes` are a majority, apart from any that crash or have diverged."""
+    broken = _broken_replicas(report)
+    working = [node for node in queue.members & nodes if (queue.vhost, queue.name, node) not in broken]
+    return len(working) > len(queue.members) // 2
+
+
+@cache_last
+def _broken_replicas(report: QueueReport) -> set[tuple[str, str, str]]:
+    return {(part.vhost, part.name, part.node) for part in report.down_parts if part.is_unusable and part.lasting}
+
+
 def without_majority(report: QueueReport) -> list[QueueFacts]:
-    """Return the queues and streams that confirm nothing, because too many replicas are away or keep crashing.
+    """Return the queues and streams that confirm nothing, because too many replicas are away or broken.
 
-    The broker may still name a leader for such a queue.
+    The broker may still name a leader for such a queue. One whose only replica is away is left out: like a classic
+    queue, it needs its member and no repair.
     """
-    crashing = {(part.vhost, part.name, part.node) for part in report.down_parts if part.has_crashed and part.lasting}
-
-    def has_majority(queue: QueueFacts) -> bool:
-        working = [node for node in queue.members & report.running if (queue.vhost, queue.name, node) not in crashing]
-        return len(working) > len(queue.members) // 2
-
-    return [queue for queue in report.queues if queue.is_replicated and queue.members and not has_majority(queue)]
+    replicated = (queue for queue in report.queues if queue.is_replicated)
+    repairable = (queue for queue in replicated if len(queue.members) > 1 or queue.members & report.running)
+    return [queue for queue in repairable if not works_with(queue, report.running, report)]
 
 
 @cache_last
