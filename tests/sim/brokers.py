@@ -50,6 +50,7 @@ class Db:
     served_seconds: float = 0.0  # the cluster's, when it last served in a majority or copied the tables of one
     outlived: frozenset[str] = frozenset()  # whose end its Mnesia knows
     old: bool = False  # the environment put an older copy in its place
+    was_restored: bool = False  # the same, even if nobody can tell, or the operator has accepted it since
     damaged: bool = False  # no broker boots with it
     names_damage: bool = False  # and its output is known to mean that
     shortened: bool = False  # its logs have lost what was synced, which RabbitMQ does not notice
@@ -96,9 +97,9 @@ class SimDisk:
 
     @property
     def is_early(self) -> bool:
-        """Is it from before its node was a member, and without a message? Nothing can be restored from it."""
+        """Is it a copy from before its node was a member, and without a message? Nothing can be restored from it."""
         is_unconfirmed = self.marker is not None and self.marker.stage is not Stage.MEMBER
-        return is_unconfirmed and (self.db is None or not self.db.holds)
+        return is_unconfirmed and (self.db is None or (self.db.was_restored and not self.db.holds))
 
     @property
     def is_of_value(self) -> bool:

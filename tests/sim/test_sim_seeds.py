@@ -44,6 +44,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5264084, ("n3#3", "begins forget rabbit@n2")),
         (5270794, ("n4#7", "joining [450]")),
         (5292570, ("n1#1", "begins stop rabbit@n1")),
+        (5381072, ("n2#3", "member [530]")),
     ],
     ids=[
         "three of five disks are lost",
@@ -66,6 +67,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a copy from its join loses the broker's data",
         "a held member still lists one that is being replaced",
         "Redis falls silent between a stop's preparation and its signal",
+        "a founder needs a joiner that it has not recorded, and whose marker names another founding",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
@@ -150,6 +152,13 @@ def test_a_supervisor_that_stands_still_twice_is_healthy_in_between() -> None:
 
     assert not result.failure, result
     assert any("n1#1" in line and "fault at call 193" in line for line in result.lines), result
+
+
+def test_a_broker_that_freezes_just_after_its_boot_may_be_shown_as_serving_for_a_while() -> None:
+    result = run_seed(5381415, tracing=True)
+
+    assert not result.failure, result
+    assert any("n4#3" in line and "fault at call 87" in line for line in result.lines), result
 
 
 def test_the_only_witness_of_a_commit_that_redis_has_lost_is_held_beside_the_next_founding() -> None:

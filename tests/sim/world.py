@@ -308,6 +308,7 @@ class World:
                 disk.db.cluster.queues[name].destroyed = True
         disk.db = older.db
         disk.db.logs, disk.db.old = dict(logs), True
+        disk.db.was_restored = True
         disk.marker, disk.epoch, disk.generation = older.marker, older.epoch, older.generation
         disk.wiped = True
 

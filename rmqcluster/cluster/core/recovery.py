@@ -1,6 +1,6 @@
-"""Works out which members stand in the way of `recover`, which keeps only one disk. Pure.
+"""What guards and advice share about the last ways out of a lost majority: `recover`, and a new start. Pure.
 
-The command's guard and the advice to run it share this, so that the advice names every member that has to be stopped.
+`recover` keeps only one disk, so its advice has to name every member that its guard wants stopped.
 """
 
 from collections.abc import Mapping
@@ -22,3 +22,8 @@ def other_sound_disks(announcements: Mapping[str, Announcement], source: str) ->
         if node in kept.listed and peer.disk in CLUSTER_DATA and not peer.damage
     }
     return sorted((listed | newcomers(announcements, kept.cluster_id, kept.listed)) - {source})
+
+
+def start_again_empty(members: str) -> str:
+    """Advise giving up the cluster. `members` names those whose volumes still belong to it."""
+    return f"only if all data is gone for good, give {members} a new volume too, to start again empty"

@@ -14,6 +14,7 @@ from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import AbandonClaim, ClaimFounding, ExitProcess, StartBroker
 from rmqcluster.cluster.core.evidence import claim_is_mine
 from rmqcluster.cluster.core.model import DiskKind, Observation, Purpose
+from rmqcluster.cluster.core.recovery import start_again_empty
 from rmqcluster.cluster.core.remarks import Code, HoldKind
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.founding import hold_spoiled, spoiled_again
@@ -218,7 +219,7 @@ def hold_without_sound_data(o: Observation) -> Outcome:
     names = ", ".join(nodes)
     last_resort = f"if there is none, follow the advice for {names}"
     if all(hold and hold.kind is HoldKind.BLANK_DISK for hold in holds):
-        last_resort = f"only if all data is gone for good, give {names} a new volume too, to start again empty"
+        last_resort = start_again_empty(names)
     return holding(
         f"BLANK DISK, and nobody to join: the data on {names} is lost or cannot be used as it is.",
         steps("start a member that has a sound disk", last_resort),

@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.cluster.core.operations import JOINS, OperationKind
 from rmqcluster.cluster.core.records import OLD_DISK, REPLACING
-from rmqcluster.cluster.core.recovery import other_sound_disks
+from rmqcluster.cluster.core.recovery import other_sound_disks, start_again_empty
 from rmqcluster.cluster.core.remarks import BlockerKind, Code, HoldKind
 from rmqcluster.cluster.core.restores import rollback
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
@@ -133,11 +133,10 @@ def hold_lost_disk(o: Observation) -> Outcome:
         if not others_serve and not o.disk.is_unconfirmed:
             return hold_old_disk(o)
     if not others_serve:
-        start_again = "only if all data is gone for good, give it a new volume too, to start again empty"
         advice: str = steps(
             "mount the right volume",
             "or start the members that have theirs; none of them serves now",
-            start_again if _only_markers_are_left(o) else "",
+            start_again_empty("it") if _only_markers_are_left(o) else "",
         )
         return holding(problem + "Nothing was done.", advice, HoldKind.BLANK_DISK)
     blocker = evidence.blocker(o)
@@ -187,7 +186,9 @@ def majority_boots(o: Observation) -> bool:
 
 def _old_disk(o: Observation) -> str:
     """Return the sentence that says that this volume is an old copy, and who remembers a newer generation."""
-    who_remembers = "the members' disks remember" if o.disk.went_back else "Redis remembers"
+    by_peers = [generation for node, generation in generations.remembered(o, o.me).items() if node != o.me]
+    is_word_of_redis = not o.disk.went_back or (o.disk.is_unconfirmed and generations.newest(o, o.me) not in by_peers)
+    who_remembers = "Redis remembers" if is_word_of_redis else "the members' disks remember"
     # A gap this large arises when the disk was given up, or when a new disk has taken its place.
     may_be_given_up = (generations.newest(o, o.me) or 0) - (o.disk.generation or 0) > generations.NEW_DISK_STEP // 2
     description = (

@@ -15,7 +15,7 @@ from rmqcluster.cluster.core.disk import CLUSTER_DATA
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind
 from rmqcluster.cluster.core.older_releases import seems_silent
 from rmqcluster.cluster.core.records import DISK_FAILED, EXITING, FROZEN, NO_MAJORITY, STOPPING
-from rmqcluster.cluster.core.recovery import other_sound_disks
+from rmqcluster.cluster.core.recovery import other_sound_disks, start_again_empty
 from rmqcluster.cluster.core.remarks import Hold, HoldKind
 from rmqcluster.cluster.status.causes import CORRECT_CONFIGURATION, fix_of
 from rmqcluster.cluster.status.format import duration, in_full, name, names
@@ -227,7 +227,7 @@ def _new_start(picture: Picture) -> str:
     """Advise starting again empty if all members are present and none has a member's data, or return "".
 
     A broker that boots with the data of an unfinished founding or join would wait for ever then, and `recover` does not
-    continue from such a disk.
+    continue from such a disk. It may still have the last copy of the definitions.
     """
     announcements = {node: picture.said(node) for node in sorted({*picture.listed, *picture.up})}
     unconfirmed = [node for node, said in announcements.items() if said and said.disk is DiskKind.UNCOMMITTED]
@@ -236,7 +236,8 @@ def _new_start(picture: Picture) -> str:
     if not unconfirmed or not announcements.keys() <= lost | blank | set(unconfirmed):
         return ""
     used = names([node for node in announcements if node not in blank])
-    return f"only if all data is gone for good, give {used} a new volume too, to start again empty"
+    keep = f"Keep the old volume of {names(unconfirmed)}, which may have the only accounts and definitions"
+    return f"{start_again_empty(used)}. {keep}"
 
 
 def _may_be_kept(picture: Picture, node: str) -> bool:

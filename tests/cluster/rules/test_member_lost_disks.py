@@ -310,6 +310,8 @@ def test_the_word_of_redis_gives_up_a_copy_from_a_join_but_not_a_members_disk(di
     assert not generations.went_back(early.but(disk=replace(disk, generation=50)))
     assert not generations.went_back(early.but(store=of_another_cluster))
     assert not generations.went_back(early.but(disk=replace(DATA, generation=5)))
+    given_up = replace(early.disk, went_back=True, marker=replace(disk.marker, generations=((A, 50),)))
+    assert "Redis remembers 50" in decide(MEMBER_RULES, early.but(disk=given_up)).reason
     assert dict(generations.memory(early.but(disk=replace(early.disk, went_back=True))))[A] == 50
 
 

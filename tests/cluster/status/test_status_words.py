@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Lease, Policy, StoreView
+from rmqcluster.cluster.core.remarks import Hold, HoldKind
 from rmqcluster.cluster.status.format import duration
 from rmqcluster.cluster.status.model import Sources, Verdict
 from rmqcluster.cluster.status.summary import summarise
@@ -15,6 +16,7 @@ from tests.support.builders.status_builder import (
     BOOTING,
     REPLACE,
     SINGLE,
+    WIPED,
     A,
     B,
     C,
@@ -102,6 +104,29 @@ def test_clients_are_not_called_ok_while_some_queues_have_no_majority() -> None:
     assert "clients OK" in without_c(*crowd).headline
     assert "members serve, but some queues stand still." in without_c(*crowd, standstill).headline
     assert standstill in status_text(without_c(*crowd, standstill))
+    assert "clients OK" not in without_c("STUCK, nothing is confirmed: / orders").headline
+
+
+LOST_DATA = said(B, **WIPED, listed=ALL, held=Hold("BLANK DISK", "mount the right volume", HoldKind.BLANK_DISK))
+
+
+@pytest.mark.parametrize(
+    ("second", "is_advised"),
+    [
+        pytest.param(LOST_DATA, True, id="no member's data is left"),
+        pytest.param(None, False, id="a member is absent"),
+        pytest.param(said(B, **BOOTING), False, id="a member has its data"),
+        pytest.param(replace(LOST_DATA, held=replace(LOST_DATA.held, kind=HoldKind.OLD_COPY)), False, id="old copy"),
+    ],
+)
+def test_a_new_start_is_advised_only_if_nothing_but_an_unfinished_join_is_left(second, is_advised) -> None:
+    present = [replace(LOST_DATA, node=A), second, said(C, **BOOTING, disk=DiskKind.UNCOMMITTED)]
+    reading = store({peer.node: peer for peer in present if peer}, members=frozenset(), heartbeats={}, lease=None)
+
+    advice = " ".join(status(reading).to_do[0])
+
+    assert ("start again empty" in advice) == is_advised, advice
+    assert (f"Keep the old volume of {C}," in advice) == is_advised, advice
 
 
 def test_recover_is_not_offered_while_anything_is_unknown() -> None:
