@@ -45,6 +45,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5270794, ("n4#7", "joining [450]")),
         (5292570, ("n1#1", "begins stop rabbit@n1")),
         (5381072, ("n2#3", "member [530]")),
+        (5391810, ("load tables", "[609]")),
     ],
     ids=[
         "three of five disks are lost",
@@ -68,6 +69,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a held member still lists one that is being replaced",
         "Redis falls silent between a stop's preparation and its signal",
         "a founder needs a joiner that it has not recorded, and whose marker names another founding",
+        "a member is confirmed just before the majority is lost, and has never seen one",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

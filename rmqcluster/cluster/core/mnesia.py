@@ -70,12 +70,15 @@ def patience_seconds(o: Observation) -> float:
     return NOBODY_TO_COME_SECONDS if lost and others <= lost | present else TABLES_SECONDS
 
 
-def missed_now(view: View, before: tuple[str, ...] | None) -> tuple[str, ...] | None:
+def missed_now(view: View, before: tuple[str, ...] | None, *, is_confirmed: bool = False) -> tuple[str, ...] | None:
     """Return the members to record as missed in the marker: those that the broker sees down.
 
-    A broker without a majority commits nothing, so the earlier record, `before`, then stays.
+    A broker without a majority commits nothing, so the earlier record, `before`, then stays. A new member can be
+    confirmed before it sees a majority running. It has then missed nobody, whereas None would keep all others waiting.
     """
-    return tuple(sorted(view.members - view.running)) if view.sees_majority() else before
+    if view.sees_majority():
+        return tuple(sorted(view.members - view.running))
+    return () if before is None and is_confirmed else before
 
 
 def announced_missed(o: Observation) -> frozenset[str] | None:

@@ -308,7 +308,8 @@ def marker_due(o: Observation) -> Marker | None:
     version = o.broker.version if o.broker.phase is BrokerPhase.READY else marker.version
     adopting = marker.adopting and not consent_heard(o)
     updated = replace(marker, generations=memory(o), version=version, adopting=adopting, damage=_damage(o, marker))
-    if o.view is None or (marker.stage is Stage.MEMBER and evidence.membership_confirmed(o) is not True):
+    is_confirmed = evidence.membership_confirmed(o) is True
+    if o.view is None or (marker.stage is Stage.MEMBER and not is_confirmed):
         return updated
     return replace(
         updated,
@@ -318,7 +319,7 @@ def marker_due(o: Observation) -> Marker | None:
             o.view, marker.supervisors, {node: peer.http for node, peer in evidence.others(o).items()}
         ),
         hosts=_hosts(o, o.view, marker),
-        missed=missed_now(o.view, marker.missed),
+        missed=missed_now(o.view, marker.missed, is_confirmed=is_confirmed),
     )
 
 

@@ -93,6 +93,13 @@ def test_only_a_majority_tells_who_is_away(running: set[str], missed: tuple[str,
     assert missed_now(View(frozenset({A, B, C}), frozenset(running)), (B,)) == missed
 
 
+@pytest.mark.parametrize(
+    ("before", "is_confirmed", "missed"), [(None, True, ()), (None, False, None), ((B,), True, (B,))]
+)
+def test_a_member_that_is_confirmed_before_it_sees_a_majority_has_missed_nobody(before, is_confirmed, missed) -> None:
+    assert missed_now(View(frozenset({A, B, C}), frozenset({A})), before, is_confirmed=is_confirmed) == missed
+
+
 def test_whom_a_member_missed_is_on_its_disk_and_announced() -> None:
     """A marker or an announcement that does not say it is unknown, never nobody."""
     mine = replace(DATA, marker=replace(DATA.marker, missed=(C,)))  # type: ignore[type-var]
