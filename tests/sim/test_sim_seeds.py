@@ -25,7 +25,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
     ("seed", "ways_out"),
     [
         (72, ("operator", "recover --from")),
-        (930020, ("n2#6", "kill [590]")),
+        (930020, ("n2#7", "kill [590]")),
         (941702, ("n2#9", "load tables")),
         (944363, ("n2#6", "[360]")),
         (2711010, ("n3#1", "member [530]")),
