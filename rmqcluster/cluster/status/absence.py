@@ -162,7 +162,7 @@ def majority(picture: Picture) -> Iterator[Note]:
     """
     if not picture.majority_lost or picture.cut_off:
         return
-    shortfall = picture.needed - len(picture.up)
+    shortfall = picture.shortfall
     absent = [node for node in sorted(picture.listed) if node not in picture.up]
     wiped = [node for node in absent if _without_disk(picture, node)]
     may_return = [node for node in absent if node not in wiped]

@@ -128,6 +128,11 @@ class Picture:
         return tuple(nodes)
 
     @property
+    def shortfall(self) -> int:
+        """How many more members have to be up for a majority. A joiner that nobody lists yet does not count."""
+        return self.needed - sum(1 for node in self.up if node in self.listed or not self.listed)
+
+    @property
     def unresponsive(self) -> tuple[str, ...]:
         """The members whose broker has booted, but does not answer its supervisor."""
         announcements = ((member.node, self.said(member.node)) for member in self.members)
@@ -136,8 +141,7 @@ class Picture:
     @property
     def majority_lost(self) -> bool:
         """Whether a cluster exists and has too few members up, even if those whose state is unknown are counted."""
-        may_serve = max(self.serving, len(self.up)) + self.undecided
-        return bool(self.listed) and may_serve < self.needed
+        return bool(self.listed) and min(self.needed - self.serving, self.shortfall) > self.undecided
 
     @property
     def alarms(self) -> tuple[str, ...]:

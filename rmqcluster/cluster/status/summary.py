@@ -312,7 +312,7 @@ def _unavailable(picture: Picture) -> str:
             f"{serving} of {picture.total} serve; no answer from the broker of {names(frozen)}. "
             "Data on the disks is kept."
         )
-    if up_count >= picture.needed:
+    if picture.shortfall <= 0:
         booting = "the others boot" if picture.serving else "they are booting"
         return f"{up_count} of {picture.total} up, {serving} serve: {booting}. Data on the disks is kept."
     return f"{up_count} of {picture.total} up; metadata and quorum queues have no majority. Data on the disks is kept."

@@ -129,6 +129,18 @@ def test_a_new_start_is_advised_only_if_nothing_but_an_unfinished_join_is_left(s
     assert (f"Keep the old volume of {C}," in advice) == is_advised, advice
 
 
+@pytest.mark.parametrize(("listed", "is_lost"), [({A, B}, True), (ALL, False)])
+def test_a_joiner_counts_towards_the_majority_only_if_a_member_has_recorded_it(listed, is_lost) -> None:
+    booting = said(A, **{**BOOTING, "listed": frozenset(listed)})
+    joiner = said(C, **{**BOOTING, "listed": frozenset()}, disk=DiskKind.UNCOMMITTED)
+    present = {A: booting, B: replace(LOST_DATA, listed=frozenset()), C: joiner}
+
+    shown = status(store(present, members=frozenset(), heartbeats={}, lease=None))
+
+    assert ("no majority" in shown.headline) == is_lost
+    assert (f"recover --from {A}" in " ".join(shown.to_do[0])) == is_lost
+
+
 def test_recover_is_not_offered_while_anything_is_unknown() -> None:
     """A majority that may serve unseen is no lost majority: no word of recover."""
     found = status(None, named=ALL, reports={A: said(A, view=None)})
