@@ -128,6 +128,7 @@ class SimBroker:
         self.awaits_all = False  # before it starts that again
         self._started_at = 0.0
         self.ready_at = 0.0
+        self.returned_at = 0.0  # when it last woke after the others had taken it for gone
         self.caught_up_at = 0.0
         self.drained = False
         self._act: Act | None = None  # the join or the stop that others have to wait for
@@ -285,6 +286,7 @@ class SimBroker:
         if self.paused_until <= now:
             self.world.tables.woke(self)
             if now - self.paused_at >= SILENT_SECONDS:
+                self.returned_at = now
                 self.world.tables.partition(self)
             self.paused_at = math.inf
 

@@ -46,6 +46,9 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5292570, ("n1#1", "begins stop rabbit@n1")),
         (5381072, ("n2#3", "member [530]")),
         (5391810, ("load tables", "[609]")),
+        (5400512, ("n1#1", "begins stop rabbit@n1")),
+        (5403717, ("operator", "recover --from rabbit@n1")),
+        (5406452, ("n3#4", "LOST rabbit@n2")),
     ],
     ids=[
         "three of five disks are lost",
@@ -70,6 +73,9 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "Redis falls silent between a stop's preparation and its signal",
         "a founder needs a joiner that it has not recorded, and whose marker names another founding",
         "a member is confirmed just before the majority is lost, and has never seen one",
+        "Redis is emptied between a stop's preparation and its signal",
+        "one of two listed disks is lost, and a joiner that nobody has recorded boots",
+        "a frozen member is unregistered just after it has woken",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
