@@ -49,6 +49,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5400512, ("n1#1", "begins stop rabbit@n1")),
         (5403717, ("operator", "recover --from rabbit@n1")),
         (5406452, ("n3#4", "LOST rabbit@n2")),
+        (5411480, ("n1#3", "kill [590]")),
     ],
     ids=[
         "three of five disks are lost",
@@ -76,6 +77,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "Redis is emptied between a stop's preparation and its signal",
         "one of two listed disks is lost, and a joiner that nobody has recorded boots",
         "a frozen member is unregistered just after it has woken",
+        "a joiner has paused in an abandoned founding",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

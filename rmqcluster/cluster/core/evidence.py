@@ -491,7 +491,7 @@ def stands_alone(o: Observation) -> bool:
 def strayed(o: Observation) -> bool:
     """Tell whether this joiner's broker runs outside the cluster that it was to join.
 
-    That is so if it is alone, or if its join target does not list it. A broker that is still booting with its data
+    That is so if it is alone, or if its join target does not list it. A broker that boots with its data or has paused
     counts too: it runs no peer discovery, and would wait for ever for the members of another founding. If the
     target's cluster is not the one in the marker, it may list this name for another disk. So such a boot has also
     strayed if the target sees a majority, but does not see this broker in time.
@@ -504,7 +504,8 @@ def strayed(o: Observation) -> bool:
     if stands_alone(o):
         return True
     is_up = o.broker.phase is BrokerPhase.READY and o.view is not None
-    boots_with_data = o.broker.phase is BrokerPhase.STARTING and o.broker.purpose is Purpose.DATA
+    has_data = o.broker.purpose is Purpose.DATA or o.broker.was_ready
+    boots_with_data = o.broker.phase is BrokerPhase.STARTING and has_data
     target = join_target(o) if is_up or boots_with_data else None
     if target is None or target.view is None or o.busy is not None:
         return False

@@ -156,6 +156,9 @@ def test_590_kills_who_boots_with_the_data_of_another_founding() -> None:
     fires(610, joiner(STARTING, broker=booting, store=committed()))
     fires(610, joiner(STARTING, broker=booting, store=None))
     fires(610, joiner(STARTING, store=unaware))
+    paused = replace(booting, purpose=Purpose.JOIN, target=B, was_ready=True)
+    fires(590, joiner(STARTING, broker=paused, store=unaware), act.KillBroker)
+    assert decide(MEMBER_RULES, joiner(STARTING, broker=paused, store=committed())).rule in (609, 610)
 
 
 def test_590_kills_who_boots_in_vain_under_a_name_that_another_cluster_lists() -> None:
