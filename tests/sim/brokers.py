@@ -139,6 +139,8 @@ class SimBroker:
         assert self.phase is BrokerPhase.DOWN, "started twice"
         self.world.checker.broker_starts(self.process, boot)
         self.run += 1
+        if self._boot is not None and self._boot.purpose is Purpose.DATA and boot.purpose is Purpose.JOIN:
+            self._exits = ()  # as in `broker/node/boot.py`
         self._boot, self._asked, self._loaded, self.drained = boot, False, False, False
         self._was_ready = self.has_tables = self.stands = self.awaits_all = False
         self._started_at = self.world.kernel.now
@@ -390,6 +392,7 @@ class SimBroker:
         self.ready_at = self.world.kernel.now
         self.caught_up_at = self.ready_at + self.world.random.uniform(0.0, CATCH_UP_SECONDS)
         self._end_act()
+        self.world.tables.copy_from_peers(self)
         self._was_ready = self.has_tables = True
         self._enter(BrokerPhase.READY)
 

@@ -51,6 +51,13 @@ class Tables:
         if self._mnesia and broker.serves and db is not None and db.is_member:
             db.outlived |= frozenset(db.cluster.members) - {b.name for b in self._present(db, broker.name)}
 
+    def copy_from_peers(self, broker: "SimBroker") -> None:
+        """A boot ends with the tables of the members that have them, even if those die before the next tick."""
+        db = broker.disk.db
+        if self._mnesia and db is not None and not broker.has_tables:
+            sources = [b.disk.db.served_seconds for b in self._present(db, broker.name) if b.has_tables]
+            db.served_seconds = max(sources, default=db.served_seconds)
+
     def partition(self, woken: "SimBroker") -> None:
         """It stood still until the others gave it up: their tables and its own stay apart until one side boots."""
         if self._mnesia and woken.serves and woken.has_tables:

@@ -50,6 +50,8 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5403717, ("operator", "recover --from rabbit@n1")),
         (5406452, ("n3#4", "LOST rabbit@n2")),
         (5411480, ("n1#3", "kill [590]")),
+        (5420286, ("n1#4", "kill [605]")),
+        (5428116, ("n2#6", "load tables")),
     ],
     ids=[
         "three of five disks are lost",
@@ -78,6 +80,8 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "one of two listed disks is lost, and a joiner that nobody has recorded boots",
         "a frozen member is unregistered just after it has woken",
         "a joiner has paused in an abandoned founding",
+        "a broker is restarted within a minute of its rebuild",
+        "a member loses its only peer just after it has copied the tables",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
