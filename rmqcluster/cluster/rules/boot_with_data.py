@@ -8,7 +8,7 @@ all files, and the matching row with the lowest number decides.
 
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess
-from rmqcluster.cluster.core.model import DiskKind, Observation, Stage
+from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.shared import (
     boot_with_data,
@@ -77,7 +77,8 @@ def join_may_have_succeeded(o: Observation) -> bool:
     its marker names another. It is never so once its broker was seen running outside the cluster (`o.strayed`).
 
     A node that confirmed members do not list, and nobody else does, was forgotten before it became a member. Such
-    negative evidence counts only once the announcements must be newer than the join.
+    negative evidence counts only once the announcements must be newer than the join. A member whose broker does not run
+    announces the list in its marker, which may be older than the join.
     """
     announcements_are_newer = evidence.was_read_after(
         o, max(o.started_at, o.broker.since), o.policy.ttl_seconds + o.policy.heartbeat_seconds
@@ -89,9 +90,16 @@ def join_may_have_succeeded(o: Observation) -> bool:
         o.store is not None and evidence.target_cluster_id(o) == o.disk.cluster_id
     )
     may_be_listed = bool(evidence.listed_by(o)) or evidence.arrived(o) or not evidence.all_said_whom_they_list(o)
+    lists_may_be_old = not announcements_are_newer or _only_markers_list_members(o)
     return is_unfinished_join and (
-        may_be_listed or (is_current_cluster and (evidence.was_in_company(o) or not announcements_are_newer))
+        may_be_listed or (is_current_cluster and (evidence.was_in_company(o) or lists_may_be_old))
     )
+
+
+def _only_markers_list_members(o: Observation) -> bool:
+    """Tell whether a member's broker is booting, and no member's broker runs that could say whom it lists now."""
+    members = [peer for peer in evidence.others(o).values() if peer.disk is DiskKind.DATA]
+    return any(peer.broker is BrokerPhase.STARTING for peer in members) and all(peer.view is None for peer in members)
 
 
 def wait_for_first_answer(o: Observation) -> Outcome:

@@ -59,6 +59,18 @@ def test_a_joiner_keeps_data_that_an_unconfirmed_founder_may_need(founder, recor
     assert (decide(MEMBER_RULES, observe(disk, store=store)).rule == 370) == is_kept
 
 
+def test_an_unrecorded_joiner_boots_with_its_data_while_members_wait_for_their_majority():
+    booting = member(B, (B, C), broker=STARTING, view=None, mutual=None)
+
+    def rule(*peers):
+        return decide(MEMBER_RULES, observe(JOINING, store=committed(*peers), started_at=NOW - 100.0)).rule
+
+    assert rule(booting) == 370
+    assert rule(replace(booting, broker=DOWN)) != 370
+    running = member(C, (B, C), mutual=None, view=View(frozenset({B, C}), frozenset({C})))
+    assert rule(booting, running) != 370, "a running broker does not list it"
+
+
 def test_570_kills_who_waits_for_a_founder_that_has_given_up():
     """A member lists its name, but for the disk that it has lost."""
     disk = replace(JOINING, marker=Marker(OTHER_ID, Stage.JOINING, 1))
