@@ -65,9 +65,13 @@ def test_a_full_target_costs_no_message_and_gets_all_once_it_has_room(place, tar
     routes, arrived = fill(place, deliveries), []
 
     with Forwarder(place.servers, target, Counter()) as forwarder:
-        for _ in range(25):
+
+        def is_refused():  # A step finds nothing to forward until the source has written the last return to disk.
             forwarder.step(routes)
-        trouble = forwarder.troubles.get("work", "")
+            return "is full" in forwarder.troubles.get("work", "")
+
+        for _ in range(25):
+            wait_until(is_refused, PATIENCE_SECONDS, "the target refuses a message")
 
         def has_all():
             arrived.extend(taken(target))
@@ -78,7 +82,6 @@ def test_a_full_target_costs_no_message_and_gets_all_once_it_has_room(place, tar
             wait_until(has_all, PATIENCE_SECONDS, "all messages")
 
     assert arrived == list(range(TOTAL))
-    assert "is full" in trouble
 
 
 @pytest.mark.parametrize("deliveries", [1, 3])
