@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.mnesia import APART, STANDING, announced_missed
+from rmqcluster.cluster.core.mnesia import APART, STANDING
 from rmqcluster.cluster.core.model import (
     Announcement,
     Disk,
@@ -21,6 +21,8 @@ from rmqcluster.cluster.core.model import (
     View,
 )
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.records import Identity
+from rmqcluster.cluster.rules.announcement import announcement, marker_due
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
@@ -162,11 +164,18 @@ def test_a_joiner_announces_whom_it_missed_before_it_knows_its_disk_to_be_curren
     marker = Marker(ID, Stage.JOINING, 1, members=(A, B, C), missed=(B,))
 
     def announced(marker):
-        return announced_missed(observe(replace(KNOWS_ALL, marker=marker), store=None))
+        o = observe(replace(KNOWS_ALL, marker=marker), store=None)
+        return announcement(o, decide(MEMBER_RULES, o), Identity(A, o.instance), (), "").missed
 
     assert announced(marker) == {B}
     assert announced(replace(marker, missed=None)) is None
     assert announced(replace(marker, stage=Stage.MEMBER)) is None
+
+
+def test_a_member_that_is_confirmed_before_it_sees_a_majority_records_that_it_missed_nobody() -> None:
+    o = serving(disk=KNOWS_ALL, view=View(ALL, frozenset({A})))
+
+    assert (o.disk.marker.missed, marker_due(o).missed) == (None, ())
 
 
 def test_609_a_member_outlives_a_joiner_that_never_ran_with_a_majority() -> None:
