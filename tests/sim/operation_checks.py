@@ -53,7 +53,6 @@ class ActChecker:
     aside: list[str] = field(default_factory=list)  # who put a member's data aside
     counts: dict[str, int] = field(default_factory=dict)
     moved: set[str] = field(default_factory=set)  # requests that have moved the master label
-    preparations: dict[str, Act] = field(default_factory=dict)  # each instance's last preparation of a stop
 
     def flushed(self) -> None:
         self.flushed_at = self.world.kernel.now
@@ -72,8 +71,6 @@ class ActChecker:
         if not forced and not all(self._record_is_lost(a) for a in others):
             raise Violation("S5", f"{act} while {others[0]}")
         self.under_way.append(act)
-        if kind == "prepare_stop":
-            self.preparations[process.instance] = act
         self.counts[kind] = self.counts.get(kind, 0) + 1
         self.world.kernel.log(process.instance, f"begins {kind} {subject}{' (forced)' if forced else ''}")
         return act
@@ -205,10 +202,10 @@ class ActChecker:
         if asked and forced and not self._may_be_forced(process, said.observation):
             raise Violation("S6", f"{process.instance} stops unprepared, and could have waited")
         if asked and not forced:
-            # Its record was checked when it was prepared. A signal is obeyed even if Redis is silent or emptied since.
-            preparation = self.preparations.get(process.instance)
-            was_emptied = preparation is not None and self.flushed_at >= preparation.began
-            if said.observation.store is not None and not was_emptied:
+            # Its record was checked when it was prepared. A signal is obeyed if Redis is silent or has just lost it.
+            store = said.observation.store
+            has_just_forgotten = self.world.kernel.now - self.flushed_at <= FENCE_SECONDS
+            if store is not None and not (has_just_forgotten and store.operation is None):
                 self.performs(process, "stop", process.node)
             self._spares(process, "stops")
         return self.begin(process, "stop", process.node, forced)
