@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 START_PATIENCE_SECONDS = 75.0  # how long a node with data may be down: backoff, and a name that was in use
 SEEN_RUNNING_SECONDS = 12.0  # a broker that was seen for so long is no news to anybody
 NOTICE_SECONDS = 19.0  # until the peers have read that a disk hangs
+BOOTS_PER_SECOND_MAX = 3  # more are a loop, in which one rule kills what another boots
 
 
 @dataclass(slots=True)
@@ -44,6 +45,7 @@ class Checker:
         self.committed: list[str] = []  # ids, in the order of their commits
         self.recovered: set[str] = set()  # those under which a member has continued alone
         self._down_since: dict[str, float] = {}
+        self._boot_times: dict[str, list[float]] = {}  # by instance, those of the last second
         self.acts = ActChecker(world)
         self.queues = QueueChecker(world)
         self.status = StatusChecker(world)
@@ -180,6 +182,11 @@ class Checker:
             raise Violation("S2", f"{process.instance} boots to {boot.purpose} over data")
         if boot.purpose is Purpose.JOIN and boot.target in (None, process.node):
             raise Violation("S1", f"{process.instance} joins {boot.target}")
+        now = self.world.kernel.now
+        boot_times = [at for at in self._boot_times.get(process.instance, ()) if at > now - 1.0] + [now]
+        self._boot_times[process.instance] = boot_times
+        if len(boot_times) > BOOTS_PER_SECOND_MAX:
+            raise Violation("L2", f"{process.instance} boots its broker {len(boot_times)} times within a second")
 
     def aborts(self, process: "SimProcess") -> None:
         """Only for a disk that has stalled, and not if most have for long enough to be noticed."""

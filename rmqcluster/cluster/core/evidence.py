@@ -381,8 +381,13 @@ def unheard_by(o: Observation, said: Mapping[str, View]) -> frozenset[str]:
 
 def all_said_whom_they_list(o: Observation) -> bool:
     """Tell whether all peers have reported whom they list: each that announces data, and each seen running."""
-    is_list_missing = any(peer.disk is DiskKind.DATA and not peer.listed for peer in others(o).values())
-    return not is_list_missing and not unheard_by(o, peer_views(o))
+    return not peers_without_list(o)
+
+
+def peers_without_list(o: Observation) -> frozenset[str]:
+    """Return the peers that announce data or are seen running, and have not reported whom they list."""
+    without_list = {node for node, peer in others(o).items() if peer.disk is DiskKind.DATA and not peer.listed}
+    return unheard_by(o, peer_views(o)) | without_list
 
 
 def operation(o: Observation) -> Operation | None:

@@ -6,10 +6,12 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
+from rmqcluster.base.text import listed
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.actions import ExitProcess
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Stage
 from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.joining import meant_for_another_cluster
 from rmqcluster.cluster.rules.shared import (
     boot_with_data,
     broker_down,
@@ -124,6 +126,13 @@ def read_again(o: Observation) -> Outcome:
     return Outcome(text="the broker exited: asking Redis for the outcome of its founding or join", state="waiting")
 
 
+def wait_for_lists(o: Observation) -> Outcome:
+    """Keep the data of a join into another founding without booting it, until it is known whether it is needed."""
+    nodes = listed(tuple(sorted({*evidence.peers_without_list(o), *evidence.listed_by(o)})))
+    text = f"it began to join another founding, and keeps that data while {nodes} may count on it"
+    return Outcome(text=text, state="waiting")
+
+
 # fmt: off
 RULES = section(broker_down,
     Rule(310, (was_a_member, first_answer_due), wait_for_first_answer,
@@ -133,5 +142,7 @@ RULES = section(broker_down,
     Rule(340, (was_a_member,), boot_with_data, "RabbitMQ rejoins by itself; Redis is not needed"),
     Rule(355, (unproven_data, reading_predates_exit), read_again, "others may have counted on this disk since then"),
     Rule(360, (founding_was_committed,), boot_with_data, "the founding was committed before the crash"),
-    Rule(370, (join_may_have_succeeded,), boot_with_data, "the members list this node: it may have joined"),
+    Rule(365, (join_may_have_succeeded, meant_for_another_cluster), wait_for_lists,
+         "a broker that would be killed at once is not booted"),
+    Rule(370, (join_may_have_succeeded,), boot_with_data, "the members may count on this node: it may have joined"),
 )

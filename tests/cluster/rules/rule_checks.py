@@ -22,6 +22,7 @@ MAY_LAST = {  # rows that only wait, without a limit, and why
     240: "the lease holder replaces it as soon as that loses nothing, and announces what it waits for",
     250: "as 240",
     255: "as 240",
+    365: "no disk is emptied because an answer is missing; after a minute, the status says whose",
     640: "this is no wait: the member serves",
     646: "a broker that serves data which is not ours is left alone; the sentence says what adopts it",
     650: "an unknown answer never ends a broker that serves",

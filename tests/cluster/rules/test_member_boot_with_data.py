@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.model import Disk, DiskReport, Exit, Purpose, Record
+from rmqcluster.cluster.core.model import Disk, DiskKind, DiskReport, Exit, Purpose, Record
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.rules.announcement import troubles
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
@@ -20,6 +21,9 @@ from tests.support.builders.rule_builder import (
     ID,
     JOINING,
     NOW,
+    OTHER_ID,
+    READY,
+    TOGETHER,
     UNMARKED,
     A,
     B,
@@ -30,6 +34,7 @@ from tests.support.builders.rule_builder import (
     member,
     observe,
     operation,
+    says,
     stored,
 )
 
@@ -104,6 +109,17 @@ def test_360_boots_a_founding_that_was_committed() -> None:
 def test_360_remembers_a_record_that_was_read() -> None:
     """360: Redis emptied after I read the record of my founding does not make it uncommitted."""
     fires(360, observe(FOUNDING, seen_cluster_id=ID), act.StartBroker)
+
+
+def test_365_neither_boots_nor_empties_a_join_into_another_founding() -> None:
+    """365: a peer sees a broker running whose list is unknown. Rule 570 would kill the boot at once."""
+    claim = replace(CLAIM_OF_B, cluster_id=OTHER_ID)
+    joiner = says(C, disk=DiskKind.UNCOMMITTED, broker=READY, cluster_id=ID, view=TOGETHER)
+    waiting = observe(JOINING, store=stored(says(B), joiner, claim=claim))
+
+    assert f"while {B} may count on it" in troubles(replace(waiting, now=NOW + 60.0), fires(365, waiting), [])
+    fires(370, observe(JOINING, store=stored(says(B), joiner, claim=CLAIM_OF_B)), act.StartBroker)
+    fires(495, observe(JOINING, store=stored(says(B), says(C), claim=claim)))
 
 
 @pytest.mark.parametrize(
