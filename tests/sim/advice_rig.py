@@ -124,7 +124,8 @@ def _stop_other_survivors(world: World) -> None:
 def _give_new_volumes(world: World) -> None:
     used = [node for node in world.names if world.disks[node].is_of_value]
     for node in used:
-        assert world.disks[node].db is None or world.disks[node].is_early, f"the advice destroys the data of {node}"
+        disk = world.disks[node]
+        assert disk.db is None or disk.is_early or disk.is_unused, f"the advice destroys the data of {node}"
         world.processes[node].kill()
         world.wipe(node, broker_only=False)
         world.start(node)

@@ -102,6 +102,12 @@ class SimDisk:
         return is_unconfirmed and (self.db is None or (self.db.was_restored and not self.db.holds))
 
     @property
+    def is_unused(self) -> bool:
+        """Is it from an unconfirmed founding or join of a cluster that never had an account or a message?"""
+        is_unconfirmed = self.marker is not None and self.marker.stage is not Stage.MEMBER
+        return is_unconfirmed and self.db is not None and not (self.db.cluster.stamp or self.db.cluster.served)
+
+    @property
     def is_of_value(self) -> bool:
         return self.db is not None or (self.marker is not None and self.marker.stage is Stage.MEMBER)
 

@@ -54,6 +54,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5428116, ("n2#6", "load tables")),
         (5438941, ("n1#1", "[370]")),
         (5460204, ("n1#1", "[365]")),
+        (5475026, ("n2#5", "held [460]")),
     ],
     ids=[
         "three of five disks are lost",
@@ -86,6 +87,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a member loses its only peer just after it has copied the tables",
         "a join that no marker records has given the cluster its third member",
         "a joiner's founding is replaced while a peer's list is unknown",
+        "the founder's disk is lost before the first account, and only joiners are left",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
