@@ -203,7 +203,7 @@ def hold_all_blank(o: Observation) -> Outcome:
     record = o.store.record if o.store else None
     return holding(
         f"Redis remembers cluster {cluster_name(record.cluster_id if record else None)}, "
-        "but every disk that announced itself is blank.",
+        "but no disk that announced itself has a member's data.",
         steps(
             "start a member that has its disk",
             Advice("if all disks are gone for good, allow a new, empty cluster: ", Command("clear --identity")),
