@@ -251,7 +251,18 @@ class SimBroker:
         self.world.tables.ended(self)
         self.run += 1
         self.phase = BrokerPhase.DOWN
+        self._yield_name()
         self.world.changed()
+
+    def _yield_name(self) -> None:
+        """RabbitMQ knows members by name. So one that ran on while this twin joined is the member again (4.1, 4.2)."""
+        if self.disk.db is None or not self.disk.db.is_member:
+            return
+        cluster = self.disk.db.cluster
+        for other in self.world.brokers():
+            has_same_name = other is not self and other.name == self.name
+            if has_same_name and other.serves and other.disk.db.cluster is cluster:
+                cluster.members[self.name] = other.disk.db
 
     def _end_act(self) -> None:
         if self._act is not None:
@@ -408,6 +419,7 @@ class SimBroker:
         self.world.tables.ended(self)
         self.run += 1
         self._loaded = False
+        self._yield_name()
         if self.disk.db is None and self._boot is not None and self._boot.purpose is Purpose.JOIN:
             self._leave_half_a_join()
         self._enter(BrokerPhase.DOWN)

@@ -55,6 +55,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5438941, ("n1#1", "[370]")),
         (5460204, ("n1#1", "[365]")),
         (5475026, ("n2#5", "held [460]")),
+        (5487530, ("n2#3twin", "kill [570]")),
     ],
     ids=[
         "three of five disks are lost",
@@ -88,6 +89,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a join that no marker records has given the cluster its third member",
         "a joiner's founding is replaced while a peer's list is unknown",
         "the founder's disk is lost before the first account, and only joiners are left",
+        "a twin that cannot read Redis joins beside the member whose name it has",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
