@@ -131,6 +131,10 @@ class LinkChecker:
         process = self._world.processes[node]
         return process.broker.phase is BrokerPhase.READY and not process.broker.drained and not is_aside(process)
 
+    def _seems_dead(self, node: str) -> bool:
+        """Stalls that overlap can leave no gap, and are then one long freeze."""
+        return self._world.links.silences(node) or self._world.processes[node].broker.silent
+
     def _look(self) -> None:
         world = self._world
         now = world.kernel.now
@@ -139,7 +143,7 @@ class LinkChecker:
             is_paused = world.state.seconds_left(world.state.keys.paused) is not None
             self._pause_read_seconds = self._pause_read_seconds + LOOK_SECONDS if is_paused else 0.0
         self._up_since = {node: self._up_since.get(node, now) for node in world.names if self._is_up(node)}
-        heard = (node for node in self._up_since if not world.links.silences(node))
+        heard = (node for node in self._up_since if not self._seems_dead(node))
         self._heard_since = {node: self._heard_since.get(node, now) for node in heard}
         obstacles = [(node, obstacle) for node in world.names for obstacle, _ in self._obstacles(node)]
         self._obstacles_since = {key: self._obstacles_since.get(key, now) for key in obstacles}

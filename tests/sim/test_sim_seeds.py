@@ -100,6 +100,13 @@ def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, s
     assert any(all(words in line for words in ways_out) for line in result.lines), result
 
 
+def test_a_member_whose_stalls_leave_no_gap_is_taken_for_dead() -> None:
+    result = run_seed(5503213, tracing=True)
+
+    assert not result.failure, result
+    assert any("LOST rabbit@n1" in line for line in result.lines), result
+
+
 def test_a_slow_redis_does_not_make_a_cluster_without_accounts_look_healthy() -> None:
     result = run_seed(2900888, tracing=True)
 
