@@ -107,6 +107,14 @@ def test_a_member_whose_stalls_leave_no_gap_is_taken_for_dead() -> None:
     assert any("LOST rabbit@n1" in line for line in result.lines), result
 
 
+@pytest.mark.parametrize(("seed", "instance"), [(5510268, "n3#3"), (5511977, "n4#4")])
+def test_a_rolling_restart_is_not_taken_for_a_stop_of_the_whole_cluster(seed: int, instance: str) -> None:
+    result = run_seed(seed, tracing=True)
+
+    assert not result.failure, result
+    assert any(instance in line and "stopping [116]" in line for line in result.lines), result
+
+
 def test_a_slow_redis_does_not_make_a_cluster_without_accounts_look_healthy() -> None:
     result = run_seed(2900888, tracing=True)
 

@@ -53,7 +53,16 @@ def stop_to_prepare(o: Observation) -> bool:
     window_seconds = stop_preparation_seconds(o.policy)
     in_time = o.store is not None and o.stop_asked_at is not None and not o.waited(o.stop_asked_at, window_seconds)
     has_peers = o.view is not None and len(o.view.running) > 1 and evidence.membership_confirmed(o) is True
-    return in_time and has_peers and not o.stop_signalled and not o.stop_prepared and not evidence.peers_are_stopping(o)
+    return in_time and has_peers and not o.stop_signalled and not o.stop_prepared and not _whole_cluster_stops(o)
+
+
+def _whole_cluster_stops(o: Observation) -> bool:
+    """Tell whether most members are stopping, by a reading of Redis from after this member was asked to stop.
+
+    An older reading may show members that stopped one after another, and are back by now.
+    """
+    is_fresh = o.stop_asked_at is not None and evidence.was_read_after(o, o.stop_asked_at, 0.0)
+    return is_fresh and evidence.peers_are_stopping(o)
 
 
 def _has_stalled(o: Observation, began_at: float, seconds: float) -> bool:

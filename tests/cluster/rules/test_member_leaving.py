@@ -58,6 +58,13 @@ def test_116_waits_for_what_is_under_way() -> None:
     assert "leaders" in fires(116, stopping(OperationKind.STOP, busy="stop")).reason
 
 
+def test_112_does_not_believe_an_old_reading_that_the_whole_cluster_stops() -> None:
+    """112: in a rolling restart, the member that stopped before this one may be back."""
+    before_the_signal = committed(member(B, state="stopping"), member(C), at=NOW - 3.0)
+
+    fires(112, stopping(store=before_the_signal), act.StartOperation)
+
+
 WITHOUT_WAIT = {
     "the window is over": {"stop_asked_at": NOW - 5.0},
     "prepared": {"stop_prepared": True},
