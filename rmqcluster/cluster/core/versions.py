@@ -34,6 +34,7 @@ _RUNS_UP_TO: dict[str, Series] = {
     "limiting the memory of a copy": NEWEST,
     "finding the replicas of deleted queues": NEWEST,
     "checking an upgrade's requirements": NEWEST,
+    "backing up and restoring messages": NEWEST,
     "moving messages inside the broker": NEWEST,
     "converting queues": NEWEST_FENCED,
 }

@@ -5,7 +5,9 @@ import pytest
 from rmqcluster.cluster.core.versions import NEWEST, can_run_janitor
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.status.text import status_text
+from rmqcluster.errors import OperationRefused
 from rmqcluster.operate import doctor_checks
+from rmqcluster.operate.backup.message_requests import require_series
 from tests.support.builders.status_builder import A, B, C, said, status, store
 
 KNOWN = f"{NEWEST[0]}.{NEWEST[1]}.9"
@@ -28,6 +30,15 @@ def test_what_is_off_is_a_warning_and_degrades_nothing(versions):
     assert warning.endswith("converting queues")
     assert warning in status_text(reading)
     assert (finding.level, f"WARN {finding.found}", finding.fix) == (doctor_checks.Level.WARN, warning, remedy)
+
+
+def test_the_warning_names_backups_of_messages_from_the_first_series_that_refuses_them():
+    require_series(KNOWN)
+    with pytest.raises(OperationRefused):
+        require_series(NEWER)
+    [(warning, _)] = status_on(NEWER, NEWER, NEWER).warning_notes
+
+    assert "backing up and restoring messages" in warning
 
 
 @pytest.mark.parametrize("version", [KNOWN, "3.13.7", "tanzu+nightly", None])
