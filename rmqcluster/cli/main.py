@@ -109,7 +109,7 @@ def cli() -> None:
     that the settings name. Each has its own --help.
 
     Exit codes: 0 fine; 1 degraded or refused; 2 unavailable or unknown; 64 usage; 69 Redis or broker not
-    reachable in time; 75 try again; 76 identity refused; 78 configuration.
+    reachable in time; 75 try again; 76 identity refused or node held; 78 configuration.
     """
 
 

@@ -143,6 +143,6 @@ RULES = section(broker_down,
     Rule(355, (unproven_data, reading_predates_exit), read_again, "others may have counted on this disk since then"),
     Rule(360, (founding_was_committed,), boot_with_data, "the founding was committed before the crash"),
     Rule(365, (join_may_have_succeeded, meant_for_another_cluster), wait_for_lists,
-         "a broker that would be killed at once is not booted"),
+         "data of another founding is kept unbooted while a peer may list this node"),
     Rule(370, (join_may_have_succeeded,), boot_with_data, "the members may count on this node: it may have joined"),
 )
