@@ -203,3 +203,10 @@ def test_the_only_witness_of_a_commit_that_redis_has_lost_is_held_beside_the_nex
 
     assert not result.failure, result
     assert any("n2#6" in line and "FOREIGN VOLUME" in line for line in result.lines), result
+
+
+def test_a_clock_that_is_set_back_does_not_return_a_dead_members_expired_announcement() -> None:
+    result = run_seed(5546730, tracing=True)
+
+    assert not result.failure, result
+    assert sum("redis_clock_steps" in line for line in result.lines) == 2, result

@@ -437,6 +437,7 @@ class World:
             setattr(self.redis, what, 0.3)
             self.kernel.after(fault.seconds, lambda: setattr(self.redis, what, 0.0))
         elif fault.kind == "redis_clock_steps":
+            self.state.expire()
             self.redis.ahead_seconds += -fault.seconds if fault.broker_too else 2 * fault.seconds
         else:
             self.state.available = False

@@ -39,6 +39,13 @@ class MemoryState(Contents):
         """Forget everything, as FLUSHALL does."""
         self.values, self.events = {}, []
 
+    def expire(self) -> None:
+        """Delete what has expired, as Redis does within moments. A clock that is set back does not return it."""
+        now = self.clock()
+        self.values = {
+            key: (value, until) for key, (value, until) in self.values.items() if until is None or until > now
+        }
+
     def copy(self) -> Saved:
         """Everything that is written down now, as a snapshot on disk has it."""
         return copy(self.values), copy(self.events)  # no value is ever changed in place
