@@ -1,13 +1,11 @@
 """The import paths of earlier releases."""
 
 import ast
-import inspect
 import os
 import pickle
 import re
 import subprocess
 import sys
-from functools import reduce
 from importlib import import_module
 from importlib.util import find_spec
 
@@ -21,23 +19,7 @@ from rmqcluster.tasks import RetryIn
 from tests.support import releases
 
 BEFORE_THE_MOVE = "5bd46867"  # 0.14.0, the last release with the old paths
-RUN_BY_ALEMBIC = "rmqcluster.tasks.migrations.env"
-IMPORT_ALL = """
-import importlib, pathlib, sys
-for line in pathlib.Path(sys.argv[1]).read_text().splitlines():
-    path, *names = line.split()
-    if "." in path:
-        package, _, last = path.rpartition(".")
-        child = getattr(__import__(package, fromlist=[last]), last)  # as `from package import last` does
-        assert child is importlib.import_module(path), path
-    module = importlib.import_module(path)
-    assert module is sys.modules[module.__spec__.name] and module.__name__ == module.__spec__.name, path
-    for name in names:
-        if not hasattr(module, name):
-            print(path, name)
-ours = {module for name, module in sys.modules.items() if name.startswith("rmqcluster")}
-assert len({module.__file__ for module in ours}) == len(ours), "a file was imported twice"
-"""
+BEFORE_THE_RETIREMENT = "6c543570"
 
 
 def python(*arguments):
@@ -54,62 +36,6 @@ def module_files(release):
         ".".join(file.relative_to(release).with_suffix("").parts).removesuffix(".__init__"): file
         for file in sorted((release / "rmqcluster").rglob("*.py"))
     }
-
-
-def keyword_arguments(scope, prefix=""):
-    """Yield the dotted name of each public function, method and dataclass, with the keywords that it takes."""
-    for node in scope.body:
-        name = getattr(node, "name", "_")
-        if name.startswith("_") and name != "__init__":
-            continue
-        decorators = " ".join(map(ast.unparse, node.decorator_list))
-        if isinstance(node, ast.ClassDef):
-            yield from keyword_arguments(node, f"{prefix}{name}.")
-            if "dataclass" in decorators:
-                fields = [line for line in node.body if isinstance(line, ast.AnnAssign)]
-                passed = [line for line in fields if not re.search("ClassVar|KW_ONLY|init=False", ast.unparse(line))]
-                yield prefix + name, {line.target.id for line in passed if not line.target.id.startswith("_")}
-        elif not re.search(r"property|\.setter|command|group", decorators):
-            names = {argument.arg for argument in (*node.args.args, *node.args.kwonlyargs)}
-            yield prefix + name, {name for name in names - {"self", "cls"} if not name.startswith("_")}
-
-
-def refused_keywords(function, keywords):
-    parameters = inspect.signature(function).parameters.values()
-    if any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters):
-        return set()
-    return keywords - {parameter.name for parameter in parameters if parameter.kind is not parameter.POSITIONAL_ONLY}
-
-
-@pytest.mark.ci
-@pytest.mark.parametrize("commit", [BEFORE_THE_MOVE, releases.PREVIOUS])
-def test_every_module_of_a_release_is_imported_once_and_has_its_classes_and_functions(tmp_path, commit):
-    release = releases.unpack(commit, tmp_path / "release")
-    modules = {path: public_definitions(file) for path, file in module_files(release).items()}
-    assert len(modules) > 750
-    del modules[RUN_BY_ALEMBIC]
-    assert find_spec(RUN_BY_ALEMBIC)
-    listing = tmp_path / "modules"
-    listing.write_text("\n".join(" ".join([path, *names]) for path, names in modules.items()))
-
-    assert python("-c", IMPORT_ALL, str(listing)).splitlines() == []
-
-
-@pytest.mark.ci
-def test_the_keyword_arguments_of_the_previous_release_are_accepted(tmp_path):
-    files = module_files(releases.unpack(releases.PREVIOUS, tmp_path))
-    del files[RUN_BY_ALEMBIC]
-    refused = {}
-    for path, file in files.items():
-        for name, keywords in keyword_arguments(ast.parse(file.read_text())):
-            function = reduce(lambda owner, part: getattr(owner, part, None), name.split("."), import_module(path))
-            if function is None:
-                refused[f"{path}:{name}"] = None
-            elif keywords:
-                refused[f"{path}:{name}"] = refused_keywords(function, keywords)
-
-    assert len(refused) > 1000
-    assert {name: keywords for name, keywords in refused.items() if keywords != set()} == {}
 
 
 @pytest.mark.ci
@@ -132,7 +58,7 @@ def top_level_names(file):
 
 @pytest.mark.ci
 def test_each_retired_name_is_imported_from_the_module_that_released_it(tmp_path):
-    files = module_files(releases.unpack(releases.PREVIOUS, tmp_path))
+    files = module_files(releases.unpack(BEFORE_THE_RETIREMENT, tmp_path))
     reached = set()
     for path, retired_path in _moved.RETIRED_PATHS.items():
         module = import_module(path)

@@ -37,6 +37,7 @@ RELEASES = {
     "0.14.0": ("5bd46867", ShopWithKeys, ["../backups", "--keep", "3"]),
     "0.15.0": ("a227bcef", ShopWithKeys, ["../backups", "--keep", "3"]),
     "0.16.0": ("a848b054", ShopWithKeys, ["../backups", "--keep", "3"]),
+    "0.17.0": ("6c543570", ShopWithKeys, ["../backups", "--keep", "3"]),
     PREVIOUS_VERSION: (PREVIOUS, ShopWithKeys, ["../backups", "--keep", "3"]),
 }
 VERSIONS = [

@@ -32,8 +32,8 @@ from tests.support.ordinary_clients import OrdinaryClients
 from tests.support.ordinary_flows import FLOWS, Ledger
 from tests.support.releases import ROOT, checked_out, python
 
-EARLIER_COMMIT = "6c543570"
-EARLIER_RELEASE = "0.17.0"
+EARLIER_COMMIT = "24dcc2d9"
+EARLIER_RELEASE = "0.18.2"
 APPLICATION = "app1"  # its account and its virtual host
 # RabbitMQ dead-letters at most once, so a restart may take what goes round a retry loop.
 WITHOUT_RETRIES = [flow for flow in FLOWS if not flow.retries]

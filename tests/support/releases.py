@@ -13,8 +13,8 @@ from rmqcluster.broker.version import find_scripts
 from tests.support.common import PATIENCE_SECONDS
 
 ROOT = Path(__file__).parents[2]
-PREVIOUS = "6c543570"
-PREVIOUS_VERSION = "0.17.0"
+PREVIOUS = "24dcc2d9"
+PREVIOUS_VERSION = "0.18.2"
 
 
 def unpack(commit: str, place: Path) -> Path:

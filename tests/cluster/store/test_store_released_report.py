@@ -25,9 +25,8 @@ print(codec.sign("key", report, None, Secret("cookie")))
     ("commit", "version", "unknown_kinds"),
     [
         pytest.param("5bd46867", "0.14.0", [("refused", "dead_letters")], marks=pytest.mark.slow, id="0.14.0"),
-        pytest.param(
-            releases.PREVIOUS, releases.PREVIOUS_VERSION, [("dead_letters",)], marks=pytest.mark.ci, id="previous"
-        ),
+        pytest.param("6c543570", "0.17.0", [("dead_letters",)], marks=pytest.mark.slow, id="0.17.0"),
+        pytest.param(releases.PREVIOUS, releases.PREVIOUS_VERSION, [], marks=pytest.mark.ci, id="previous"),
     ],
 )
 def test_a_report_passes_through_the_release_whole(tmp_path, commit, version, unknown_kinds):
