@@ -30,7 +30,7 @@ def measure(rounds: int, say: Say) -> list[Row]:
     """Return the rows of the report."""
     with tempfile.TemporaryDirectory() as top, systemd_hosts(NAMES) as testbed:
         shop = Workstation(testbed, install(Path(top)), Path(top, "shop"))
-        shop.type("init", "--hosts", ",".join(NAMES))
+        shop.type("init", "--no-production", "--hosts", ",".join(NAMES))
         shop.type("up")
         return compare(shop, rounds, say)
 

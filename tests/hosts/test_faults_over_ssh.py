@@ -34,7 +34,7 @@ def testbed():
 def undeployed(testbed, tmp_path_factory):
     top = tmp_path_factory.mktemp("workstation")
     shop = Workstation(testbed, install(top), top / "shop")
-    shop.type("init", "--hosts", ",".join(NAMES))
+    shop.type("init", "--no-production", "--hosts", ",".join(NAMES))
     return shop
 
 

@@ -32,7 +32,7 @@ def test_three_other_hosts_serve_the_messages_of_the_lost_ones(tmp_path):
     installed = install(tmp_path)
     with systemd_hosts(["mq1", "mq2", "mq3"]) as testbed:
         old = Workstation(testbed, installed, tmp_path / "old")
-        old.type("init", "--hosts", "mq1,mq2,mq3")
+        old.type("init", "--no-production", "--hosts", "mq1,mq2,mq3")
         deploy_on_4_2(old, "up")
         site = LostSite(url(old, "mq2"))
         with site.traffic():

@@ -49,7 +49,7 @@ def shop(testbed, tmp_path_factory):
     for host in testbed.hosts.values():
         host.type(f"sed -i '1i echo Welcome; echo no mail >&2' /root/.bashrc /home/{SUDO_USER}/.bashrc")
     shop = Workstation(testbed, install(top), top / "shop")
-    shop.type("init", "--hosts", f"mq1,{SUDO_USER}@mq2,mq3")
+    shop.type("init", "--no-production", "--hosts", f"mq1,{SUDO_USER}@mq2,mq3")
     shop.set(TLS="both")
     (shop.directory / "enabled_plugins").write_text(second_year.PLUGINS)
     with only_open(testbed, [port for port in documented_ports() if port != "25672"]):

@@ -30,7 +30,7 @@ def shop(tmp_path_factory):
     top = tmp_path_factory.mktemp("workstation")
     with systemd_hosts(NAMES) as testbed:
         shop = Workstation(testbed, install(top), top / "shop")
-        shop.type("init", "--production", "--hosts", ",".join(NAMES))
+        shop.type("init", "--hosts", ",".join(NAMES))
         yield shop
 
 

@@ -23,7 +23,7 @@ def shop(tmp_path_factory):
     top = tmp_path_factory.mktemp("workstation")
     with systemd_hosts(["mq1", "mq2", "mq3", "mq4", "mq5"]) as testbed:
         shop = Workstation(testbed, install(top), top / "shop")
-        shop.type("init", "--hosts", THREE)
+        shop.type("init", "--no-production", "--hosts", THREE)
         shop.type("up")
         yield shop
 

@@ -15,6 +15,8 @@ from typing import Any
 import pytest
 
 from rmqcluster.broker.version import find_scripts
+from rmqcluster.deploy.swarm.project import environment
+from rmqcluster.deploy.swarm.project.init_choices import NO_PRODUCTION
 from tests.support.clusters import hosts_rig
 from tests.support.clusters.network import why_impossible
 from tests.support.clusters.typed_demo import typed_demo
@@ -98,8 +100,7 @@ def deploy(manager: Host, top: Path, code: Path, group: Sequence[str], typed: Pa
     directory.mkdir()
     deployer = Operator(stack, group, partial(_on_manager, manager, code, stack))
     deployer.run("init .")
-    with (stack / ".env").open("a") as settings:
-        settings.write("SINGLE_HOST=1\nTASKS=no\nRMQCLUSTER_SIZE=1\n")
+    environment.set_values(stack / ".env", {"SINGLE_HOST": "1", "TASKS": "no", "RMQCLUSTER_SIZE": "1", **NO_PRODUCTION})
     deployer.run("up")
     return Operator(directory, ["--stack", "../stack"], partial(_on_manager, manager, typed, directory))
 

@@ -23,7 +23,7 @@ PUBLIC_NAME = "mq.example.org"
 @pytest.fixture(scope="module")
 def terminal(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
     top = tmp_path_factory.mktemp("checklist")
-    Terminal(single.manager, top).type("rmqcluster init fog --single-host --quorum-vhosts all --no-tasks")
+    Terminal(single.manager, top).type("rmqcluster init fog --single-host --no-tasks")
     terminal = Terminal(single.manager, top / "fog")
     authority = PublicCa(top / "public")
     authority.issue(PUBLIC_NAME)

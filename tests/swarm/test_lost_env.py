@@ -29,7 +29,7 @@ def start_with_empty_directory(terminal: Terminal, settings: Mapping[str, str]) 
     shutil.rmtree(terminal.directory)
     terminal.directory.mkdir()
     terminal.type(INIT)
-    environment.set_values(terminal.directory / ".env", {"PUBLISH": "1", "PROXY": "0", **settings})
+    environment.set_values(terminal.directory / ".env", {"PUBLISH": "1", "PROXY": "0", "TLS": "0", **settings})
 
 
 def variable(terminal: Terminal, name: str) -> str:

@@ -27,7 +27,7 @@ def test_a_new_swarm_serves_the_messages_of_a_lost_one(images: Images, tmp_path:
     directory.mkdir()
     with Swarm(3, images) as swarm:
         terminal = Terminal(swarm.manager, directory)
-        terminal.type("rmqcluster init")
+        terminal.type("rmqcluster init --no-production")
         environment.set_values(directory / ".env", {"PUBLISH": "1", "PROXY": "0", "TASKS": "no"})
         terminal.type("rmqcluster up")
         site = LostSite(url(terminal))

@@ -30,7 +30,7 @@ def test_a_member_moves_although_up_is_killed_and_an_application_arrives(images,
         first, old, third, new = swarm.hosts
         terminal = Terminal(first, tmp_path)
         dotenv = tmp_path / ".env"
-        terminal.type("rmqcluster init")
+        terminal.type("rmqcluster init --no-production")
         environment.set_values(dotenv, SETTINGS)
         (tmp_path / "enabled_plugins").write_text(second_year.PLUGINS)
         terminal.type("rmqcluster up")

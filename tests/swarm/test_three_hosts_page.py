@@ -110,7 +110,9 @@ def test_an_old_network_an_old_volume_and_a_missing_image_are_refused(images: Im
                 Terminal(swarm.host(step.partition("# on ")[2] or first.name), tmp_path).type(step)
 
         create_network = "docker network create -d overlay --attachable --label com.docker.stack.namespace=fog"
-        terminal.type(f"{create_network} fog-network; rmqcluster init --no-tasks; echo NETWORK_MTU=1450 >>.env")
+        terminal.type(
+            f"{create_network} fog-network; rmqcluster init --no-production --no-tasks; echo NETWORK_MTU=1450 >>.env"
+        )
         sleeper = ["--detach", "--no-healthcheck", "--network=fog-network", "--entrypoint=sleep", IMAGE, "infinity"]
         placement = [f"--constraint=node.hostname=={second.name}", "--endpoint-mode=dnsrr", "--no-resolve-image"]
         first.docker("service", "create", "--name=shop", *placement, *sleeper)

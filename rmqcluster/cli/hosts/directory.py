@@ -16,7 +16,7 @@ from rmqcluster.deploy.demo.passed_on import OF_NEW_DEMO
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.project import CLUSTER_ID, REDIS_ON, TLS, HostsProject, host_of, members
 from rmqcluster.deploy.rollout.model import COOKIE, SIZES
-from rmqcluster.deploy.swarm.project import environment, gitignore
+from rmqcluster.deploy.swarm.project import environment, gitignore, init_choices
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.targets.choice import observe
 
@@ -33,7 +33,9 @@ _TEMPLATE = f"""\
 # Ties the hosts to this directory and its copies. Do not change it.
 {CLUSTER_ID}=
 # 1, both or 0.
-TLS=0
+TLS=
+# Virtual hosts whose durable queues become quorum queues: names with commas, all or none.
+{table.QUORUM_VHOSTS.name}=
 
 MQ_ADMIN_USER=admin
 MQ_ADMIN_PASS=
@@ -72,7 +74,7 @@ def write_files(place: Path, typed_hosts: str, *, overwrite: bool, settings: Map
         if is_new:
             values = {name: secrets.token_urlsafe(environment.SECRET_BYTES) for name in (CLUSTER_ID, *_SECRETS)}
             values |= {name: value.lower() for name, value in OF_NEW_DEMO.items()}
-            values |= {REDIS_ON: host_of(next(iter(hosts))), **choices}
+            values |= {REDIS_ON: host_of(next(iter(hosts))), **init_choices.PRODUCTION, **choices}
             write_file(dotenv, env_file.with_values(_TEMPLATE.encode(), layout.ENV, values))
     except OSError as error:
         raise OperationRefused(f"the files cannot be written: {error}") from error

@@ -61,7 +61,11 @@ def _checked_registry(_context: click.Context, _option: click.Parameter, text: s
 @click.command()
 @click.argument("directory", metavar="[DIR]", required=False, type=click.Path(path_type=Path, file_okay=False))
 @click.option("--overwrite", is_flag=True, help="Also replace files that you have changed. .env is never replaced.")
-@click.option("--production", is_flag=True, help="Begin with TLS, and with quorum queues in all virtual hosts.")
+@click.option(
+    "--production/--no-production",
+    default=None,
+    help="Begin with TLS, and with quorum queues in all virtual hosts, as a new .env does by default; or with neither.",
+)
 @click.option(
     "--registry",
     metavar="HOST/PATH",
@@ -73,7 +77,7 @@ def _checked_registry(_context: click.Context, _option: click.Parameter, text: s
     "--quorum-vhosts",
     metavar="NAMES",
     callback=_checked_vhosts,
-    help="Make durable queues quorum queues by default in these virtual hosts. Give names separated by commas, or all.",
+    help="Make durable queues quorum queues only in these virtual hosts. Give names separated by commas, all or none.",
 )
 @click.option("--no-tasks", is_flag=True, help="Leave out schedulers, workers and PostgreSQL.")
 @click.option("--hosts", metavar="HOSTS", help="Deploy over ssh, without Swarm. Give [USER@]HOST, separated by commas.")
@@ -85,7 +89,7 @@ def init(
     single_host: bool = False,
     quorum_vhosts: str | None = None,
     no_tasks: bool = False,
-    production: bool = False,
+    production: bool | None = None,
     registry: str | None = None,
     hosts: str | None = None,
 ) -> None:

@@ -89,7 +89,7 @@ def test_a_command_that_is_not_built_for_hosts_says_so(dotenv, capsys, command):
 
 def test_env_names_the_hosts(dotenv, capsys):
     assert run(["env"]) == 0
-    assert "amqp://mq1:5672,amqp://mq2:5672,amqp://mq3:5672" in capsys.readouterr().out
+    assert "amqps://mq1:5671,amqps://mq2:5671,amqps://mq3:5671" in capsys.readouterr().out
 
 
 def test_hosts_get_the_libraries_of_the_image():

@@ -23,6 +23,7 @@ from typing import Any
 from rmqcluster.client.ledger import Ledger
 from rmqcluster.deploy.swarm.deploy.inside import BROKERS, POSTGRES, REDIS, postgres_tool, redis_cli
 from rmqcluster.deploy.swarm.facts import MEMBERS
+from rmqcluster.deploy.swarm.project.init_choices import NO_PRODUCTION
 from tests.support.common import wait_until
 from tests.support.drivers.on_swarm import SwarmDriver
 from tests.support.drivers.traffic import Traffic
@@ -41,7 +42,10 @@ WHOLE_SECONDS = 180.0
 
 
 class Stack:
-    """One stack in one swarm. On one host it is deployed with SINGLE_HOST=1."""
+    """One stack in one swarm. On one host it is deployed with SINGLE_HOST=1.
+
+    A new `.env` is as `init --no-production` writes it.
+    """
 
     def __init__(self, swarm: Swarm, directory: Path, **variables: str) -> None:
         self.swarm = swarm
@@ -49,7 +53,10 @@ class Stack:
         self.env_file = directory / "stack.env"
         single = {"SINGLE_HOST": "1"} if len(swarm.hosts) == 1 else {"TASKS": "no"}
         self._variables = {"ENV_FILE": str(self.env_file), "YES": "1", **single, **variables}
+        is_new = not self.env_file.exists()
         self.make("env")
+        if is_new:
+            self.set(**NO_PRODUCTION)
 
     # What an operator types
 

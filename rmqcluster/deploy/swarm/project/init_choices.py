@@ -7,6 +7,10 @@ from rmqcluster.base.config import parse, table
 from rmqcluster.deploy.rollout.tls import TlsStage, parse_stage
 from rmqcluster.deploy.swarm.project.wiring import given
 
+# What a new cluster begins with. A stack gets the same from the lines that `.env.example` sets.
+PRODUCTION = {"TLS": "1", table.QUORUM_VHOSTS.name: "all"}
+NO_PRODUCTION = {"TLS": "0", table.QUORUM_VHOSTS.name: "none"}
+
 # For each setting: its parser, and the value that applies if .env does not have it.
 _MEANINGS: dict[str, tuple[parse.Parser[Any], object]] = {
     "SINGLE_HOST": (parse.boolean, False),
@@ -23,13 +27,13 @@ def as_settings(
     single_host: bool,
     quorum_vhosts: str | None,
     no_tasks: bool,
-    production: bool = False,
+    production: bool | None = None,
     registry: str | None = None,
 ) -> dict[str, str]:
-    """Return the variables that these options set."""
+    """Return the variables that these options set. `production` is None if neither form of that option is given."""
     choices: dict[str, str] = {}
-    if production:
-        choices |= {"TLS": "1", table.QUORUM_VHOSTS.name: "all"}
+    if production is not None:
+        choices |= PRODUCTION if production else NO_PRODUCTION
     if registry is not None:
         choices["REGISTRY"] = registry
     if single_host:

@@ -67,14 +67,41 @@ def test_wrong_virtual_hosts_write_nothing(names: str) -> None:
     assert list(Path().iterdir()) == []
 
 
-@pytest.mark.parametrize(("more", "vhosts"), [([], "all"), (["--quorum-vhosts=shop"], "shop")])
-def test_production_adds_only_tls_and_quorum_queues(more: list[str], vhosts: str) -> None:
-    assert main.run(["init", "bare"]) == 0
-    assert main.run(["init", "--production", "--registry=example.org:5000/mq", *more]) == 0
-    bare = environment.read("bare" / DOTENV, {})
-    added = {name: value for name, value in environment.read(DOTENV, {}).items() if name not in bare}
+@pytest.mark.parametrize(
+    ("words", "tls", "vhosts"),
+    [
+        ("init", "1", "all"),
+        ("swarm init .", "1", "all"),
+        ("init --hosts=mq1", "1", "all"),
+        ("init --production --quorum-vhosts=shop", "1", "shop"),
+        ("init --no-production", "0", "none"),
+        ("init --no-production --hosts=mq1", "0", "none"),
+        ("init --no-production --quorum-vhosts=shop", "0", "shop"),
+    ],
+)
+def test_a_new_cluster_has_tls_and_quorum_queues_unless_they_are_declined(words: str, tls: str, vhosts: str) -> None:
+    assert main.run(words.split()) == 0
+    written = environment.read(DOTENV, {})
 
-    assert added == {"TLS": "1", "RMQCLUSTER_QUORUM_VHOSTS": vhosts, "REGISTRY": "example.org:5000/mq"}
+    assert (written["TLS"], written["RMQCLUSTER_QUORUM_VHOSTS"]) == (tls, vhosts)
+
+
+def test_declining_them_gives_no_warning() -> None:
+    assert main.run(["init", "--no-production", "--registry=example.org:5000/mq"]) == 0
+    project = wanted.find(Path.cwd(), {})
+
+    assert (project.warnings, project.uses_tls, project.variables["REGISTRY"]) == ((), False, "example.org:5000/mq")
+
+
+@pytest.mark.parametrize("options", [[], ["--no-production"]])
+def test_a_file_without_those_lines_does_not_gain_them(options: list[str]) -> None:
+    main.run(["init"])
+    lines = DOTENV.read_text().splitlines(keepends=True)
+    former = "".join(line for line in lines if not line.startswith(("TLS=", "RMQCLUSTER_QUORUM_VHOSTS=")))
+    DOTENV.write_text(former)
+
+    assert main.run(["init", *options]) == 0
+    assert DOTENV.read_text() == former
 
 
 @pytest.mark.parametrize("options", [["--production"], ["--single-host"], ["--production", "--single-host"]])

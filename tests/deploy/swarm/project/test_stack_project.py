@@ -102,7 +102,7 @@ def test_each_account_that_is_named_reaches_the_members() -> None:
 
 def test_the_url_is_whole_in_a_shell(tmp_path: Path) -> None:
     """The first application's account, its password out of `.env`, and the virtual host; no secret is printed."""
-    environment.write(TOP / ".env.example", tmp_path / ".env")
+    environment.write(TOP / ".env.example", tmp_path / ".env", {"TLS": "0"})
     mine = project.find(tmp_path, {})
     url = project.amqp_url(mine, tmp_path / ".env", "rabbitmq:5672")
     shown = subprocess.run(["sh", "-c", f'echo "{url}"'], capture_output=True, text=True, check=True).stdout.strip()

@@ -152,7 +152,7 @@ def test_streams_advertise_what_is_published(place):
 def test_no_setting_of_the_example_is_ignored_in_silence(tmp_path):
     """Set to another value, each changes what is deployed, or is refused, or is named in a warning."""
     place = made(tmp_path)
-    environment.write(place / ".env.example", place / ".env")
+    environment.write(place / ".env.example", place / ".env", {"TLS": "0"})  # only `up` adds TLS to a stack
     written, before = (place / ".env").read_text(), project.find(place, {})
     assert before.warnings == ()
     plain = before.render()
