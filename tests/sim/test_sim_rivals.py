@@ -4,7 +4,9 @@ from unittest.mock import patch
 
 import pytest
 
-from rmqcluster.cluster.core.model import BrokerPhase
+from rmqcluster.cluster.core.model import BrokerPhase, Stage
+from rmqcluster.errors import ExitCode
+from tests.sim.process import SimProcess
 from tests.sim.run import converge
 from tests.sim.scenarios_rig import COLD_START_SECONDS, new_world, running_cluster
 from tests.sim.world import World
@@ -92,3 +94,37 @@ def test_the_duplicate_that_holds_half_of_a_pair_is_kept_though_it_died() -> Non
     converge(world)
 
     assert world.disks[name] is twin.disk
+
+
+def freeze_at(process: SimProcess, call: str, seconds: float) -> None:
+    """Freeze the process and its broker when it next makes this call."""
+    step = process.step
+
+    def freezing_step(name: str) -> None:
+        step(name)
+        if name == call:
+            process.step = step
+            process.stop_here(seconds, broker_too=True)
+
+    process.step = freezing_step
+
+
+@pytest.mark.parametrize(
+    ("call", "boots"),
+    [("volume.empty", False), ("volume.marker_written", False), ("broker.start", True)],
+)
+def test_a_joiner_that_wakes_without_its_name_does_not_join(call: str, boots: bool) -> None:
+    """It freezes after it has decided to join, and a duplicate joins under its name."""
+    world = new_world(start_at=(0.0, 100.0, 0.1))
+    run_for(world, 0.1)
+    joiner = world.processes[world.names[0]]
+    freeze_at(joiner, call, 40.0)
+    world.kernel.after(5.0, lambda: world.start_twin(joiner.node))
+    run_for(world, 70.0)
+
+    [twin] = world.twins
+    assert twin.disk.db.is_member
+    assert joiner.exit_code == ExitCode.IDENTITY
+    assert joiner.broker.ready_at == 0.0
+    assert joiner.disk.marker.stage is Stage.JOINING
+    assert (joiner.broker.run > 1) == boots  # its exit counts as one run

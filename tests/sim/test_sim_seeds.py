@@ -56,6 +56,8 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         (5460204, ("n1#1", "[365]")),
         (5475026, ("n2#5", "held [460]")),
         (5487530, ("n2#3twin", "kill [570]")),
+        (5510591, ("n1#1", "kill [590]")),
+        (5544438, ("n3#3", "looks again before it boots")),
     ],
     ids=[
         "three of five disks are lost",
@@ -90,6 +92,8 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
         "a joiner's founding is replaced while a peer's list is unknown",
         "the founder's disk is lost before the first account, and only joiners are left",
         "a twin that cannot read Redis joins beside the member whose name it has",
+        "a joiner's boot reaches the founder's twin, and waits for its abandoned founding",
+        "a twin takes the name of a joiner that has frozen just before its boot",
     ],
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:

@@ -10,7 +10,8 @@ from rmqcluster.supervisor.agent.prober import GAP_SECONDS
 from tests.sim.faults import FORMED_SECONDS, Fault
 from tests.sim.link_checks import CURE_SECONDS, is_aside
 from tests.sim.link_faults import limping_options
-from tests.sim.scenarios_rig import running_cluster
+from tests.sim.run import converge
+from tests.sim.scenarios_rig import new_world, running_cluster
 from tests.sim.world import World
 
 pytestmark = pytest.mark.ci
@@ -117,3 +118,16 @@ def test_a_long_action_that_ends_during_a_slow_call_counts_as_running_for_that_t
 
     assert max(age for _, age in ages) < HESITATION_SECONDS
     assert agent.snapshot.observation.busy == "drain"
+
+
+def test_a_cluster_is_founded_although_each_write_before_a_boot_outlasts_the_observation():
+    world = new_world()
+    try:
+        world.kernel.run_until(0.0)
+        delayed = [slow_down(process, "volume.empty", "volume.write_marker") for process in world.processes.values()]
+        converge(world)
+
+        assert len(delayed) == 3
+        assert all(delayed)
+    finally:
+        world.kernel.close()

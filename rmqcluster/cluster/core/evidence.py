@@ -17,6 +17,7 @@ from rmqcluster.cluster.core.model import (
     BrokerPhase,
     Claim,
     DiskKind,
+    JoinMode,
     Observation,
     Policy,
     Purpose,
@@ -496,30 +497,43 @@ def stands_alone(o: Observation) -> bool:
 def strayed(o: Observation) -> bool:
     """Tell whether this joiner's broker runs outside the cluster that it was to join.
 
-    That is so if it is alone, or if its join target does not list it. A broker that boots with its data or has paused
-    counts too: it runs no peer discovery, and would wait for ever for the members of another founding. If the
-    target's cluster is not the one in the marker, it may list this name for another disk. So such a boot has also
-    strayed if the target sees a majority, but does not see this broker in time.
+    That is so if it is alone, or if its join target does not list it. A starting broker counts too once it is past peer
+    discovery, since it would wait for ever for the members of another founding. If the target's cluster is not the one
+    in the marker, it may list this name for another disk. So such a boot has also strayed if the target sees a
+    majority, but does not see this broker in time.
 
-    The target's list counts only once it must be newer than this boot. An announcement is never older than one TTL,
-    but the list in it may have been old already, if the target's broker has not answered since.
+    The target's list counts only once it must be newer than this broker's join. An announcement is never older than one
+    TTL, but the list in it may have been old already, if the target's broker has not answered since.
     """
     if stage(o) is not Stage.JOINING:
         return False
     if stands_alone(o):
         return True
     is_up = o.broker.phase is BrokerPhase.READY and o.view is not None
-    has_data = o.broker.purpose is Purpose.DATA or o.broker.was_ready
-    boots_with_data = o.broker.phase is BrokerPhase.STARTING and has_data
-    target = join_target(o) if is_up or boots_with_data else None
-    if target is None or target.view is None or o.busy is not None:
+    is_starting = o.broker.phase is BrokerPhase.STARTING
+    joined_by = _past_discovery_since(o)
+    target = join_target(o) if is_up or is_starting else None
+    if joined_by is None or target is None or target.view is None or o.busy is not None:
         return False
     oldest_list_seconds = o.policy.ttl_seconds + answer_seconds(o.policy) + WAITING_SECONDS_MAX
-    if not was_read_after(o, o.broker.since, oldest_list_seconds):
+    if not was_read_after(o, joined_by, oldest_list_seconds):
         return False
-    is_stranger = boots_with_data and target.node in listed_by_strangers(o) and target.view.sees_majority()
-    has_missed_boot = o.me not in target.view.running and o.waited(o.broker.since, STRANGER_BOOT_SECONDS)
+    is_stranger = is_starting and target.node in listed_by_strangers(o) and target.view.sees_majority()
+    has_missed_boot = o.me not in target.view.running and o.waited(joined_by, STRANGER_BOOT_SECONDS)
     return o.me not in target.view.members or (is_stranger and has_missed_boot)
+
+
+def _past_discovery_since(o: Observation) -> float | None:
+    """Return since when, in its current phase, this joiner's broker seeks no cluster. None if it may still join one.
+
+    A first boot creates data only after its discovery has found a cluster. That may be the wrong one, if a duplicate
+    has answered under the target's name. A broker that is to join by command creates data of its own before it joins.
+    """
+    if o.broker.phase is BrokerPhase.READY or o.broker.purpose is Purpose.DATA or o.broker.was_ready:
+        return o.broker.since
+    if o.has_data_since is None or o.policy.join is JoinMode.RABBITMQCTL:
+        return None
+    return max(o.broker.since, o.has_data_since)
 
 
 def answer_seconds(policy: Policy) -> float:

@@ -329,6 +329,7 @@ class Observation(_Answered):
     smaller_side_since: float | None = None  # the broker seems to be on the smaller side of a partition
     unchecked_since: float | None = None  # the check of the broker's files is pending
     fails_alone_since: float | None = None  # the disk is unusable, while those of a majority are sound
+    has_data_since: float | None = None  # the disk has a broker's data
     disk_health: DiskHealth | None = None
     # The result of checking the broker's files; None if they were not checked since the broker last exited.
     files: FileCheck | None = field(default_factory=FileCheck)

@@ -24,6 +24,8 @@ from rmqcluster.cluster.rules.shared import (
     broker_starting,
     holding,
     makes_progress,
+    name_taken,
+    owner_proven_dead,
     target_known,
     unproven_for_long,
 )
@@ -36,6 +38,12 @@ def joining_boot(o: Observation) -> bool:
     Every rule in this file requires this, in addition to its own conditions.
     """
     return evidence.stage(o) is Stage.JOINING
+
+
+def name_lost(o: Observation) -> bool:
+    """Tell whether another instance has taken this node's name since the broker began its first boot."""
+    is_first_boot = o.broker.purpose is Purpose.JOIN and not o.broker.was_ready
+    return is_first_boot and name_taken(o) and not owner_proven_dead(o)
 
 
 def meant_for_another_cluster(o: Observation) -> bool:
@@ -100,6 +108,11 @@ def busy(o: Observation) -> bool:
     return o.busy is not None
 
 
+def kill_duplicate(o: Observation) -> Outcome:
+    """Kill a broker that would join under a name which belongs to another instance by now."""
+    return Outcome((KillBroker(f"another instance has taken the name {o.me}"),), state="waiting")
+
+
 def kill_misdirected(o: Observation) -> Outcome:
     """Kill a broker that was booted to join a cluster which does not exist."""
     return Outcome((KillBroker("the cluster it was to join is not the one that exists"),), state="waiting")
@@ -158,6 +171,8 @@ RULES = section(joining_boot,
     # A prefix in Redis belongs to one cluster, so a broker that joins any other, or none, has to start over.
     Rule(570, (meant_for_another_cluster,), kill_misdirected, "one prefix, one cluster"),
     Rule(575, (meant_for_nothing,), kill_misdirected, "the founding that it was to join is gone"),
+    # The name is checked before a boot, but a joiner that freezes can lose it afterwards.
+    Rule(577, (broker_starting, name_lost), kill_duplicate, "one name, one live instance"),
     # The target is written into the broker's configuration, so another target needs another boot.
     Rule(580, (broker_starting, target_moved), kill_and_retarget, "a joiner never waits for a dead target"),
     Rule(583, (broker_starting, join_overdue), exit_join_overdue, "every wait has a timeout"),

@@ -172,6 +172,8 @@ class Executor:
 
         For a `fresh` boot, old or damaged data is moved aside. Other data is deleted, unless it is a member's: then the
         volume raises IdentityRefused. A founder or joiner writes its marker before the broker can create any data.
+
+        A founder or joiner does not boot if its name may have been taken meanwhile. The next tick decides again.
         """
         if act.fresh and observation.disk.is_given_up:
             description = "the old copy of its data" if observation.disk.went_back else "its damaged data"
@@ -185,6 +187,10 @@ class Executor:
             assert act.cluster_id is not None, "a founding or a join always has an id"
             stage = Stage.FOUNDING if act.purpose is Purpose.FOUND else Stage.JOINING
             self._volume.write_marker(Marker(act.cluster_id, stage, act.epoch, self._identity.host))
+            if self._may_have_lost_name(observation):
+                text = "its name may have been taken meanwhile, so the supervisor looks again before it boots"
+                self._journal.say(text, kind="warning", rule=decision.rule)
+                return
         if version_warning := versions.warning(observation.broker.version):
             self.event("warning", version_warning, decision.rule)
         self._memory.count(Counted.STARTS)
@@ -193,6 +199,16 @@ class Executor:
         is_committed = evidence.committed_id(observation) is not None
         self._broker.start(Boot(act.purpose, act.cluster_id, act.target, is_committed, adopting, has_khepri))
         self._record("boot", decision.reason, decision.rule, act.epoch, decision.code)
+
+    def _may_have_lost_name(self, observation: Observation) -> bool:
+        """Tell whether the observation is stale, and no recent reading of Redis shows that the name is still ours.
+
+        Age alone would keep a member with a slow disk from ever booting. Its heartbeats go on, unlike a frozen one's.
+        """
+        if self._clock.monotonic() - observation.now <= HESITATION_SECONDS:
+            return False
+        view = self._worker.reading().view
+        return view is None or (view.owner is not None and view.owner.instance != observation.instance)
 
     def _count_boot(self, observation: Observation, new_disk: bool) -> None:
         """Raise the disk's generation before a boot. If it cannot be written, report that and let the broker boot."""

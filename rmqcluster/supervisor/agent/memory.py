@@ -109,6 +109,7 @@ class Memory:
     smaller_side_since: float | None = None  # since when it has seemed to be on the smaller side of a partition
     unchecked_since: float | None = None  # since when the check of its files has been pending
     fails_alone_since: float | None = None  # since when our disk has been unusable while a majority's are sound
+    has_data_since: float | None = None  # since when our disk has had a broker's data
     disk_health: DiskHealth | None = None
     files: FileCheck | None = field(default_factory=FileCheck)  # the check's result; None while it is pending
     damage_accepted_at: float | None = None  # when the operator last chose to boot with damaged files
@@ -351,6 +352,7 @@ def observe(
         memory.drained = False  # a restart of the broker ends its maintenance mode
     if broker.phase is BrokerPhase.DOWN:
         memory.broker_down_at = now
+    memory.has_data_since = (memory.has_data_since or now) if disk.has_data else None
     if now - memory.observed_at > GAP_SECONDS:
         # This process was paused too, so it cannot know that these conditions have held all the time.
         memory.frozen_since = None

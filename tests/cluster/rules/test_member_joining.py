@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core.model import DiskKind, JoinMode, Marker, Policy, Purpose, Stage, View
+from rmqcluster.cluster.core.model import DiskKind, JoinMode, Marker, NameOwner, Policy, Purpose, Stage, View
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from tests.cluster.rules.rule_checks import fires
@@ -92,6 +92,16 @@ def test_575_spares_a_member_of_a_seen_cluster() -> None:
     fires(610, joiner(STARTING, store=stored(says(B)), seen_cluster_id=ID))
 
 
+def test_577_kills_a_first_boot_whose_name_was_taken() -> None:
+    taken = {"store": committed(owner=NameOwner("twin", 5)), "owner_moved_at": NOW}
+    first_boot = joiner(STARTING, **taken)
+
+    fires(577, first_boot, act.KillBroker)
+    fires(602, first_boot.but(predecessor="twin"), act.TakeOwnership)
+    for spared in ({"was_ready": True}, {"purpose": Purpose.DATA}, {"phase": READY}):
+        assert decide(MEMBER_RULES, first_boot.but(broker=replace(first_boot.broker, **spared))).rule != 577
+
+
 def test_580_turns_to_the_new_target() -> None:
     """580: the master moved while the joiner boots: it boots again against the new one."""
     fires(580, joiner(STARTING, store=committed(master=C)), act.KillBroker)
@@ -171,6 +181,19 @@ def test_590_kills_who_boots_with_the_data_of_another_founding() -> None:
     paused = replace(booting, purpose=Purpose.JOIN, target=B, was_ready=True)
     fires(590, joiner(STARTING, broker=paused, store=unaware), act.KillBroker)
     assert decide(MEMBER_RULES, joiner(STARTING, broker=paused, store=committed())).rule in (609, 610)
+
+
+def test_590_kills_a_first_boot_that_has_joined_another_cluster() -> None:
+    """590: it has data, so its discovery is over, and yet its target does not list it."""
+    unaware = committed(member(B, {B, C}), member(C, {B, C}))
+    booting = broker(STARTING, Purpose.JOIN, target=B, cluster_id=ID, since=NOW - 100.0)
+    astray = joiner(STARTING, broker=booting, store=unaware, has_data_since=NOW - 50.0)
+
+    fires(590, astray, act.KillBroker)
+    fires(610, astray.but(has_data_since=NOW - 49.0))
+    fires(610, astray.but(has_data_since=None))
+    fires(610, astray.but(store=committed()))
+    fires(610, astray.but(policy=replace(POLICY, join=JoinMode.RABBITMQCTL)))
 
 
 def test_590_kills_who_boots_in_vain_under_a_name_that_another_cluster_lists() -> None:
