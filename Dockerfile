@@ -1,6 +1,6 @@
 # One broker of the cluster with its supervisor as PID 1, on any image that follows the official one's conventions.
-# `make build` passes the base that .env asks for; this default is that of a .env which names none.
-ARG BASE=rabbitmq:4.1-management-alpine
+# `make build` passes the base that .env asks for; this default is that of a new .env.
+ARG BASE=rabbitmq:4.3-management
 
 # The same interpreter makes the byte code that later reads it; pip stays behind in this stage.
 FROM ${BASE} AS build
@@ -9,6 +9,8 @@ WORKDIR /build
 COPY image/install-python.sh ./
 RUN ./install-python.sh with-pip
 COPY requirements/image.txt ./
+# It may hold a password, so only this stage declares it: an argument shows in the history of its stage's image.
+ARG PIP_INDEX_URL
 # Only wheels without machine code: what is pinned here runs on every base and architecture.
 RUN python3 -m pip install --no-cache-dir --disable-pip-version-check --require-hashes --no-compile \
       --no-deps --only-binary :all: --platform any --implementation py --abi none \

@@ -32,6 +32,7 @@ x-member: &member
     RMQCLUSTER_CONSOLE_URL: http://127.0.0.1:${DEV_MANAGEMENT_PORT:-15672}/
   depends_on: [redis, rabbitmq-web]
   restart: unless-stopped
+  stop_grace_period: 55s # by default, Compose kills a broker that has not stopped within 10 s
   healthcheck: {interval: 1m} # only Swarm needs it more often, and each check starts a process
   ulimits: {nofile: 4096} # engines default to anything from 1024 to a billion
 
@@ -54,6 +55,7 @@ services:
         done
         echo "amqp://app1:$$(cat app1_pass)@127.0.0.1:${DEV_AMQP_PORT:-5672}/app1" >amqp_url
         echo "amqp://app1:$$(cat app1_pass)@$$PROXY_HOST:5672/app1" >container_amqp_url
+        [ -z "$$URL_DIRECTORY" ] || cp container_amqp_url "$$URL_DIRECTORY"
     environment: {PROXY_HOST: proxy}
     volumes: ["secrets:/var/lib/rabbitmq"]
 

@@ -8,8 +8,10 @@ x-member: &member
 services:
   rabbitmq-secrets:
     extends: {file: compose.dev.yml, service: secrets}
-    environment: {PROXY_HOST: rabbitmq-proxy}
-    volumes: !override ["rabbitmq-secrets:/var/lib/rabbitmq"]
+    # The application mounts rabbitmq-url, which has its URL and no other secret.
+    user: root # who owns that volume
+    environment: {PROXY_HOST: rabbitmq-proxy, URL_DIRECTORY: /run/url}
+    volumes: !override ["rabbitmq-secrets:/var/lib/rabbitmq", "rabbitmq-url:/run/url"]
 
   rabbitmq-redis:
     extends: {file: compose.dev.yml, service: redis}
@@ -42,4 +44,4 @@ services:
     volumes: [*secrets]
     depends_on: !override {rabbitmq-ready: {condition: service_completed_successfully}}
 
-volumes: {rabbitmq-secrets: {}, rabbitmq-redis: {}, rabbitmq1: {}, rabbitmq2: {}, rabbitmq3: {}}
+volumes: {rabbitmq-secrets: {}, rabbitmq-url: {}, rabbitmq-redis: {}, rabbitmq1: {}, rabbitmq2: {}, rabbitmq3: {}}

@@ -1,6 +1,8 @@
 """What can be told of compose.dev.yml and stack.yml without an engine."""
 
+import os
 import re
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -55,6 +57,33 @@ def test_the_default_images_are_those_of_a_new_stack(file: str) -> None:
     assert defaults
     assert defaults.items() <= OFFICIAL_IMAGES.items()
     assert OFFICIAL_IMAGES["RABBITMQ_BASE"] == f"rabbitmq:{OF_NEW_STACK['RABBITMQ_SERIES']}-management"
+
+
+def test_a_bare_docker_build_has_the_base_of_a_new_stack() -> None:
+    assert re.findall(r"(?m)^ARG BASE=(.*)$", (TOP / "Dockerfile").read_text()) == [OFFICIAL_IMAGES["RABBITMQ_BASE"]]
+
+
+@both
+def test_members_get_time_to_stop(file: str) -> None:
+    assert [services(file)[member].get("stop_grace_period") for member in MEMBERS] == ["55s"] * 3
+
+
+def test_an_application_beside_the_cluster_gets_only_its_url(tmp_path: Path) -> None:
+    """The generator's script runs here with a directory in place of each volume."""
+    [recipe] = re.findall(r"(?s)```yaml\n(include:.*?)```", (TOP / "docs/compose.md").read_text())
+    [mount] = YAML(typ="safe").load(recipe)["services"]["shop"]["volumes"]
+    generator = YAML().load(TOP / "compose.include.yml")["services"]["rabbitmq-secrets"]
+    directories = {target: tmp_path / name for name, target in (volume.split(":") for volume in generator["volumes"])}
+    for directory in directories.values():
+        directory.mkdir()
+    variables = {name: str(directories.get(value, value)) for name, value in generator["environment"].items()}
+    script = services(DEV)["secrets"]["command"][0].replace("$$", "$")
+
+    subprocess.run(["sh", "-ec", script], cwd=directories["/var/lib/rabbitmq"], env=os.environ | variables, check=True)
+
+    password = (tmp_path / "rabbitmq-secrets/app1_pass").read_text().strip()
+    files = {file.name: file.read_text() for file in (tmp_path / mount.partition(":")[0]).iterdir()}
+    assert files == {"container_amqp_url": f"amqp://app1:{password}@rabbitmq-proxy:5672/app1\n"}
 
 
 @both

@@ -211,6 +211,8 @@ def test_an_application_includes_the_shipped_file(host: Host, images: Images, tm
     wait_until(lambda: len(host.docker(*confirmed).split()) > 20, STEP_SECONDS, "messages are confirmed")
     assert shell.type("docker compose exec rabbitmq1 rmqcluster status").startswith("HEALTHY")
     assert_replicated(shell.type(f"docker compose exec rabbitmq1 {LIST_QUEUES}"))
+    assert shell.type("docker compose exec shop ls /run/rabbitmq") == "container_amqp_url"
+    assert host.docker("inspect", "--format={{.Config.StopTimeout}}", "application-rabbitmq1-1") == "55"
     assert shell.type("docker compose exec secrets redis-cli -h redis dbsize") == "0"
     assert shell.type("docker compose port rabbitmq-proxy 1883").startswith("127.0.0.1:")
 
