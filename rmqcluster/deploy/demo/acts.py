@@ -21,7 +21,6 @@ from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.broker.node.unclean_stop import UncleanMark, killed_in_words
 from rmqcluster.broker.version import Scripts, find_scripts
-from rmqcluster.cluster.core import versions
 from rmqcluster.deploy.demo import (
     layout,
     node,
@@ -107,7 +106,7 @@ def up(
         passed_on.write(demo.settings_directory(holder), {**passed_on.OF_NEW_DEMO, **(settings or {})}, owner)
     demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
-    for warning in filter(None, (versions.turned_off(scripts.version), versions.known_alternative(scripts.version))):
+    for warning in rabbitmq.warnings(scripts.version, demo.size):
         say(f"warning: {warning}")
     demo = start_missing(demo, owner, say)
     watch.await_members(demo, [member.number for member in demo.nodes], say, READY_SECONDS)

@@ -17,13 +17,15 @@ from rmqcluster.base.process import programs
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import quoted
 from rmqcluster.broker.version import DEBIAN_SCRIPTS, DIRECTORY_VARIABLE, Scripts, as_numbers, find_scripts, scripts_in
+from rmqcluster.cluster.core import versions
 from rmqcluster.deploy.demo import layout
 from rmqcluster.deploy.demo.state import DemoState, Setup
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, WrongArgument
 
 AUTO = "auto"
 SYSTEM = "system"
-DEFAULT_SERIES = "4.2"
+DEFAULT_SERIES = "4.2"  # the newest series that conda-forge is known to have
+NEWEST_SERIES = ".".join(map(str, versions.NEWEST))
 OLDEST = (3, 10)  # the oldest supported series
 PROGRAMS = ("micromamba", "mamba", "conda")
 ROOT_CACHE = Path("/var/cache/rmqcluster")  # root's brokers run as a user who cannot enter root's home
@@ -31,19 +33,22 @@ INSTALL_SECONDS = 900.0
 _COMPLETE = ".rmqcluster-complete"  # this file marks an installation that has finished
 
 
-def choose(choice: str, say: Callable[[str], None]) -> Scripts:
+def choose(choice: str, say: Callable[[str], None], *, tries_newest: bool = True) -> Scripts:
     """Return the RabbitMQ that `choice`, the value of `--rabbitmq`, stands for.
 
     - `system` is the one that is installed on this machine.
     - A series, such as `4.1`, is downloaded from conda-forge, unless it is installed.
-    - `auto` is the one that RMQCLUSTER_RABBITMQ_DIR names, else the default series if it can be had, else the installed
-      one.
+    - `auto` is the one that RMQCLUSTER_RABBITMQ_DIR names, else the newest known series if it can be had, else the
+      default series, else the installed one.
 
     Raises WrongArgument for any other choice, and NotRunning or ConfigurationError if that RabbitMQ is not available.
     """
     check_choice(choice)
     if choice == SYSTEM or (choice == AUTO and os.environ.get(DIRECTORY_VARIABLE)):
         return _of_system()
+    if choice == AUTO and tries_newest:
+        with suppress(NotRunning):  # conda-forge gets a series long after its release
+            return _of_series(NEWEST_SERIES, lambda _: say(f"asking conda-forge for RabbitMQ {NEWEST_SERIES}"))
     try:
         return _of_series(DEFAULT_SERIES if choice == AUTO else choice, say)
     except NotRunning as error:
@@ -51,6 +56,17 @@ def choose(choice: str, say: Callable[[str], None]) -> Scripts:
             raise NotRunning(f"{error}\nFor this machine's own RabbitMQ, or Debian's, add --rabbitmq system") from error
         say(f"{error}\nusing the installed RabbitMQ instead")
         return find_scripts(os.environ)
+
+
+def warnings(version: str | None, size: int) -> list[str]:
+    """Return what a new demo of `size` members risks or lacks on this version."""
+    lines = [versions.turned_off(version), versions.known_alternative(version)]
+    if size > 1 and version and versions.may_confirm_early(version):
+        lines.append(
+            f"RabbitMQ {version} can lose a confirmed message if a second fault follows a change of leader. "
+            f"{versions.RECOMMENDED} fixes that: see docs/rabbitmq-versions.md#which-rabbitmq-to-run"
+        )
+    return list(filter(None, lines))
 
 
 def nearest_choice() -> str:
@@ -78,9 +94,10 @@ def _of_system() -> Scripts:
 def activate() -> Scripts:
     """Make the RabbitMQ that the variable RABBITMQ chooses count as the installed one, and return it.
 
-    This changes the environment of this process and its children. It is meant for tests and benchmarks.
+    This changes the environment of this process and its children. It is meant for tests and benchmarks, so `auto`
+    does not look for a newer series than the default one.
     """
-    scripts = choose(os.environ.get("RABBITMQ") or AUTO, print)
+    scripts = choose(os.environ.get("RABBITMQ") or AUTO, print, tries_newest=False)
     os.environ.update(scripts.first_on_path(os.environ), RABBITMQ=SYSTEM)
     os.environ.pop(DIRECTORY_VARIABLE, None)
     return scripts

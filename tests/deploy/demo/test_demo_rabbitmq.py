@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -144,9 +145,30 @@ def test_other_choices_are_usage_errors(choice):
 
 
 def test_a_series_is_downloaded_once_and_from_conda_forge_only(root):
-    assert rabbitmq.choose("4.2", print) == rabbitmq.choose("auto", print)
+    assert rabbitmq.choose("4.2", print) == rabbitmq.choose("4.2", print)
     [call] = (root / "calls").read_text().splitlines()
     assert call.endswith("--override-channels --channel conda-forge rabbitmq-server=4.2")
+
+
+@pytest.mark.parametrize("place", ["channel/4.3", "installed"])
+def test_a_new_demo_takes_the_newest_series_and_an_existing_one_keeps_its_own(root, monkeypatch, place):
+    acts.create(root / "demo", 1, ME, {}, rabbitmq.choose("auto", print))
+    like_conda(root / place, "4.3.6")
+    monkeypatch.setenv("PATH", f"{root}/installed/bin", prepend=":")
+
+    assert rabbitmq.choose("auto", print).version == "4.3.6"
+    assert rabbitmq.wanted(state.load(root / "demo"), "auto", print).version == "4.2.5"
+
+
+@pytest.mark.parametrize(("number", "size", "is_said"), [("4.3.2", 3, True), ("4.3.3", 3, False), ("4.3.2", 1, False)])
+def test_a_new_demo_says_if_its_version_can_lose_a_confirmed_message(root, monkeypatch, number, size, is_said):
+    like_conda(root / "channel/4.3", number)
+    monkeypatch.setattr(acts, "start_missing", Mock(side_effect=NotRunning("nothing is started here")))
+    said = []
+    with pytest.raises(NotRunning, match="nothing is started"):
+        acts.up(root / "demo", size, said.append, choice="auto")
+
+    assert any(line.startswith(f"warning: RabbitMQ {number} can lose a confirmed message") for line in said) is is_said
 
 
 def test_without_conda_only_auto_falls_back_and_says_so(root):
