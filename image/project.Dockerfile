@@ -11,6 +11,8 @@ COPY lists /tmp/lists
 COPY code /tmp/code
 WORKDIR /tmp/project
 ENV HOME=/root
+# It may hold a password, so only this stage declares it: an argument shows in the history of its stage's image.
+ARG PIP_INDEX_URL
 RUN python3 -m pip install --no-cache-dir --disable-pip-version-check --no-input --no-compile --no-deps \
       --target /opt/project --requirement /tmp/lists/requirements.txt /tmp/code \
     && rm -rf /opt/project/rmqcluster /opt/project/bin \

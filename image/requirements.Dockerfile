@@ -10,6 +10,8 @@ COPY project /tmp/project
 COPY lists /tmp/lists
 WORKDIR /tmp/project
 ENV HOME=/root
+# It may hold a password, so only this stage declares it: an argument shows in the history of its stage's image.
+ARG PIP_INDEX_URL
 # One process imports both, and rmqcluster's own packages come first: another version of one would be ignored.
 RUN python3 -m pip freeze --disable-pip-version-check --path /opt/rmqcluster >/tmp/rmqcluster.txt \
     && mkdir -p /opt/packages \

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the image of the members on the base that is there (RABBITMQ_BASE, else the official image of RABBITMQ_SERIES
-# and RABBITMQ_VARIANT, else a stand-in from Debian packages) and sees that those of the other services are there too.
+# and RABBITMQ_VARIANT, or with STANDIN one from Debian packages) and sees that those of the other services are there too.
 # These come from the environment or from .env (ENV_FILE), which BUILD_PYTHON reads, by default that of .venv:
 #   IMAGE=name:tag     what the image is called; rmqcluster:latest
 #   TASKS=1            builds the schedulers' image too: SCHEDULER_IMAGE, rmqcluster-scheduler:latest
@@ -33,10 +33,14 @@ found=$(scripts/images.sh $PARTS)
 base=$(sed -n 's/^RABBITMQ_BASE=//p' <<<"$found")
 image=${IMAGE:-rmqcluster:latest}
 say "building $image on $base"
+builder=(docker build)
+if [[ -n $(docker image inspect --format '{{index .Config.Labels "rmqcluster.made-from"}}' "$base") ]]; then
+  builder=(scripts/with-logins.sh docker build)
+fi
 build() {
   local log
   log=$(mktemp)
-  docker build ${BUILD_NETWORK:+--network "$BUILD_NETWORK"} "$@" . 2>&1 | tee "$log" |
+  "${builder[@]}" ${BUILD_NETWORK:+--network "$BUILD_NETWORK"} "$@" . 2>&1 | tee "$log" |
     sed -un 's/^\(Step [0-9]\|#[0-9]* \[\)/build:   &/p' >&2 ||
     { tail -n 30 "$log" >&2; die "docker build failed; all of it: $log"; }
   rm -f "$log"

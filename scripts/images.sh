@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Finds the images that the stack is made from, and says on stdout which: RABBITMQ_BASE=…, REDIS_IMAGE=…,
-# and so on, one line each. An official image is used when it is here or can be pulled; otherwise a stand-in is
-# built from Debian packages, which takes root, debootstrap and a Debian mirror. An image that such a variable names is
-# the only one: another version in its place would be a surprise to the data.
+# and so on, one line each. It fails if an official image is not here and cannot be pulled. Only on request does it
+# build a stand-in from Debian packages, which takes root, debootstrap and a Debian mirror. An image that such a variable
+# names is the only one: another version in its place would be a surprise to the data.
 #   images.sh                     all four
 #   images.sh broker redis        some of them
 #   STANDIN=trixie images.sh      a stand-in from that suite (sid, trixie, bookworm), whatever can be pulled
@@ -10,13 +10,16 @@
 #   RABBITMQ_SERIES=4.3 images.sh the official image of that series; without it, of 4.1
 #   RABBITMQ_VARIANT=ubuntu …     that variant of it; without it, alpine
 # A stand-in that is here is kept: Debian's versions move on. STANDIN= builds it again if its sources have changed.
+# A stack that exists (STACK) goes on with the stand-ins that are here, while the official images cannot be had.
 set -euo pipefail
 umask 022 # what is written here is read by the users in the images
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly SUITES=(sid trixie) # the second where the first is broken today
+readonly SUITES=(sid trixie) # in the order in which `up` prefers their stand-ins
 readonly SOURCES=image/standins
 readonly MADE_FROM=rmqcluster.made-from # label: hash of what a stand-in was made from
+# Change this when a change of make_debian must replace the stand-ins that exist, and with them their versions.
+readonly DEBIAN_REVISION=52916e009c9b811d
 readonly PULL_SECONDS=300
 export BUILDX_NO_DEFAULT_ATTESTATIONS=1
 
@@ -48,8 +51,17 @@ can_pull() {
 
 made_from() { docker image inspect --format "{{index .Config.Labels \"$MADE_FROM\"}}" "$1" 2>/dev/null; }
 # Of what goes into one stand-in, so that another change of this script costs nobody a build.
-debian_hash() { declare -f adapt_to_machine | sha256sum | cut -c1-16; }
-standin_hash() { { debian_hash && cat "$SOURCES/${STANDIN_NAME[$1]}"*; } | sha256sum | cut -c1-16; }
+standin_hash() { { echo "$DEBIAN_REVISION" && cat "$SOURCES/${STANDIN_NAME[$1]}"*; } | sha256sum | cut -c1-16; }
+
+# Releases up to 0.18.2 copied the addresses of pip's index, apt's proxy and the mirror into a stand-in as they were.
+has_credentials() {
+  local files
+  files=$(docker run --rm --network none --log-driver none --entrypoint sh "$1" -c \
+    'grep -rlsE "://[^/[:space:]]*@" /etc/pip.conf /etc/apt/apt.conf.d/90machine /etc/apt/sources.list*; true') ||
+    die "$1 could not be checked for credentials; see why above"
+  [[ $files == /etc/* ]]
+}
+is_current() { [[ $(made_from "$1") == "$2" ]] && ! has_credentials "$1"; }
 
 # Runs quietly; the output shows when it fails.
 quietly() {
@@ -62,9 +74,10 @@ quietly() {
 }
 
 # This machine's proxies and certificates hold inside the image as well: it is built behind the same network.
+# What may hold credentials stays outside, and with-logins.sh hands it to each build.
 adapt_to_machine() {
   local root=$1 bundle=/etc/ssl/certs/ca-certificates.crt own=/usr/local/share/ca-certificates
-  apt-config dump --format '%f "%v";%n' Acquire | grep -E '^Acquire::https?::Proxy' >"$root/etc/apt/apt.conf.d/90machine" || true
+  apt-config dump --format '%f "%v";%n' Acquire | grep -E '^Acquire::https?::Proxy[^@]*$' >"$root/etc/apt/apt.conf.d/90machine" || true
   # A mirror may be a frozen copy, and nothing is left to start while packages are installed.
   echo 'Acquire::Check-Valid-Until "false";' >>"$root/etc/apt/apt.conf.d/90machine"
   printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d"
@@ -72,12 +85,10 @@ adapt_to_machine() {
   if [[ -r $bundle ]]; then install -D -m 644 "$bundle" "$root$bundle"; fi
   # The bundle is made again from these when a package brings the usual ones.
   if [[ -d $own ]]; then mkdir -p "$root$own" && cp -rL "$own/." "$root$own/"; fi
-  # pip trusts what this machine trusts, and asks where this machine's asks.
+  # pip trusts what this machine trusts.
   if [[ -r $bundle ]]; then
     cp "$bundle" "$root/etc/ssl/machine.crt"
     printf '[global]\ncert = /etc/ssl/machine.crt\n' >"$root/etc/pip.conf"
-    local index=${PIP_INDEX_URL:-$(sed -n 's/^index-url *= *//p' /etc/pip.conf 2>/dev/null | tail -n 1)}
-    [[ -z $index ]] || printf 'index-url = %s\n' "$index" >>"$root/etc/pip.conf"
   fi
 }
 
@@ -91,7 +102,8 @@ install_debootstrap() {
 
 make_debian() {
   local suite=$1 debian=$2
-  [[ $(made_from "$debian") == "$(debian_hash)" ]] && return 0
+  is_current "$debian" "$DEBIAN_REVISION" && return 0
+  [[ ${DEBIAN_MIRROR:-} != *@* ]] || die "DEBIAN_MIRROR has a login, which every image would keep. Name a mirror without one" 78
   ((EUID == 0)) || die "a stand-in is made by root. Run the build as root, or load the official images"
   command -v debootstrap >/dev/null || install_debootstrap || die "no debootstrap. Type:  apt-get install debootstrap"
   say "making $debian (debootstrap, about 30 s)"
@@ -99,7 +111,7 @@ make_debian() {
   quietly debootstrap --variant=minbase "$suite" "$work" ${DEBIAN_MIRROR:+"$DEBIAN_MIRROR"} || return 1
   rm -rf "$work"/var/cache/apt/archives/*.deb "$work"/var/lib/apt/lists/*
   adapt_to_machine "$work" || return 1
-  tar -C "$work" -c . | quietly docker import --change "LABEL $MADE_FROM=$(debian_hash)" - "$debian" || return 1
+  tar -C "$work" -c . | quietly docker import --change "LABEL $MADE_FROM=$DEBIAN_REVISION" - "$debian" || return 1
   rm -rf "$work"
   work=
 }
@@ -108,40 +120,66 @@ make_debian() {
 make_standin() {
   local part=$1 suite=$2 debian
   debian=rmqcluster/standin-debian:$suite image=rmqcluster/standin-${STANDIN_NAME[$part]}:$suite
-  if [[ $(made_from "$image") != "$(standin_hash "$part")" ]]; then
+  if ! is_current "$image" "$(standin_hash "$part")"; then
     make_debian "$suite" "$debian" || return 1
     say "making $image from Debian packages (about a minute)"
-    quietly docker build ${BUILD_NETWORK:+--network "$BUILD_NETWORK"} --label "$MADE_FROM=$(standin_hash "$part")" --build-arg "DEBIAN=$debian" --tag "$image" \
+    quietly scripts/with-logins.sh docker build ${BUILD_NETWORK:+--network "$BUILD_NETWORK"} \
+      --label "$MADE_FROM=$(standin_hash "$part")" --build-arg "DEBIAN=$debian" --tag "$image" \
       --file "$SOURCES/${STANDIN_NAME[$part]}.Dockerfile" "$SOURCES" || return 1
   fi
 }
 
+# A stack that is down has only its volumes left.
+stack_exists() {
+  local of_stack=label=com.docker.stack.namespace=${STACK:-fog}
+  [[ -n $(docker service ls --quiet --filter "$of_stack" 2>/dev/null || true)$(docker volume ls --quiet --filter "$of_stack") ]]
+}
+
+# Sets `image` to the stand-in that an existing stack has in place of the official image.
+keep_standin() {
+  local part=$1 suite last_base=''
+  stack_exists || return 1
+  if [[ $part == broker ]]; then
+    last_base=$(docker image inspect --format '{{index .Config.Labels "rmqcluster.base"}}' "${IMAGE:-rmqcluster:latest}" 2>/dev/null)
+  fi
+  for suite in "${SUITES[@]}"; do
+    image=rmqcluster/standin-${STANDIN_NAME[$part]}:$suite
+    if [[ ${last_base:-$image} == "$image" ]] && is_here "$image"; then
+      say "the stack ${STACK:-fog} keeps its stand-in, $image"
+      return 0
+    fi
+  done
+  return 1
+}
+
 # Sets `image`.
 choose() {
-  local part=$1 wanted suite standin=rmqcluster/standin-${STANDIN_NAME[$1]}
+  local part=$1 wanted suite
   wanted=${!VARIABLE[$part]:-${OFFICIAL[$part]}}
-  if [[ -z ${STANDIN:-} && $wanted == "$standin":* ]] && ! is_here "$wanted"; then # no registry has ours
+  if [[ -n ${STANDIN:-} ]]; then
+    for suite in $STANDIN; do
+      make_standin "$part" "$suite" && return 0
+      say "no stand-in for $wanted from Debian $suite"
+    done
+    return 1
+  fi
+  if [[ $wanted == "rmqcluster/standin-${STANDIN_NAME[$part]}":* ]] && ! is_here "$wanted"; then # no registry has ours
     make_standin "$part" "${wanted#*:}"
     return
   fi
-  if [[ -z ${STANDIN:-} ]] && { is_here "$wanted" || can_pull "$wanted"; }; then
-    image=$wanted
-    return 0
-  fi
-  if [[ -z ${STANDIN:-} ]]; then
-    say "$wanted is not here and cannot be pulled: $pull_trouble"
-    [[ -z ${!VARIABLE[$part]:-} ]] || return 1
-    say "a stand-in takes its place, with the version that Debian has. It is for new stacks and those that run on it"
-    for suite in "${SUITES[@]}"; do
-      image=$standin:$suite
-      if is_here "$image"; then return 0; fi
-    done
-  fi
-  for suite in ${STANDIN:-"${SUITES[@]}"}; do
-    make_standin "$part" "$suite" && return 0
-    say "no stand-in for $wanted from Debian $suite"
-  done
+  image=$wanted
+  if is_here "$wanted" || can_pull "$wanted"; then return 0; fi
+  say "$wanted is not here and cannot be pulled: $pull_trouble"
+  [[ -z ${!VARIABLE[$part]:-} ]] || return 1
+  keep_standin "$part" && return 0
+  say "repair this host's access to the registry. For a trial, STANDIN=sid builds on Debian's packages, whatever their version"
   return 1
+}
+
+refuse_credentials() {
+  [[ -n $(made_from "$image") ]] && has_credentials "$image" || return 0
+  say "$image holds credentials of pip or apt, and so does every image that was built on it"
+  die "replace those credentials, delete the images that were pushed, and build once with STANDIN=${image##*:}" 78
 }
 
 require_engine() {
@@ -161,5 +199,6 @@ parts=("$@")
 for part in "${parts[@]}"; do
   [[ -n ${VARIABLE[$part]:-} ]] || die "usage: images.sh [broker] [redis] [postgres] [proxy]" 64
   choose "$part" || die "no image for ${VARIABLE[$part]}; load one, or set it to one that is there"
+  refuse_credentials
   printf '%s=%s\n' "${VARIABLE[$part]}" "$image"
 done

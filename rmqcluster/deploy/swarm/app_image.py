@@ -30,6 +30,7 @@ from rmqcluster.deploy.swarm.facts import Missing
 from rmqcluster.deploy.swarm.images import app_context
 from rmqcluster.deploy.swarm.images import names as images
 from rmqcluster.deploy.swarm.images.app_context import AppSources, Context
+from rmqcluster.deploy.swarm.images.image_facts import STANDIN_LABEL
 from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.deploy.swarm.project.wanted import Project, variables_here
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, IMAGE, app_image
@@ -40,6 +41,7 @@ INPUTS_LABEL = "rmqcluster.app-inputs"  # on an image: the hash of all that it w
 BUILD_SECONDS = 3600.0
 SHOWN_LINES = 25
 INSTALLER = "image/install-python.sh"
+WITH_LOGINS = "scripts/with-logins.sh"
 PIP_ADVICE = (
     "A version that pip calls a constraint is that of a package of rmqcluster itself: allow it in your requirements. "
     f"For a compiler or a system library, build an image from the members' and name it in {IMAGE}"
@@ -197,8 +199,12 @@ def _inputs(engine: Engine, bases: Sequence[str], context: Context) -> str:
 
 def _built_from(engine: Engine, name: str) -> str | None:
     """Return the hash of the inputs that an image was built from, or None if the image or its label is missing."""
+    return _label(engine, name, INPUTS_LABEL)
+
+
+def _label(engine: Engine, image: str, label: str) -> str | None:
     with suppress(Missing), docker_errors():
-        return ((engine.api.inspect_image(name).get("Config") or {}).get("Labels") or {}).get(INPUTS_LABEL)
+        return ((engine.api.inspect_image(image).get("Config") or {}).get("Labels") or {}).get(label)
     return None
 
 
@@ -243,9 +249,9 @@ def _build(
             raise CommandFailed(
                 f"the code cannot be copied to {temporary_directory}: {error.strerror}. Set TMPDIR"
             ) from None
-        _docker(
-            engine, ["build", *options, *(["--network", network] if network else []), str(context_directory)], advice
-        )
+        arguments = ["build", *options, *(["--network", network] if network else []), str(context_directory)]
+        wrapper = [str(assets.ROOT / WITH_LOGINS)] if _label(engine, base, STANDIN_LABEL) else []
+        _docker(engine, arguments, advice, wrapper)
 
 
 def _write(root: Path, context: Context) -> None:
@@ -264,10 +270,14 @@ def _write(root: Path, context: Context) -> None:
         Path(directory).chmod(0o755)
 
 
-def _docker(engine: Engine, arguments: list[str], advice: str) -> None:
-    """Run the `docker` program. If it fails, raise CommandFailed with the end of its output and the advice."""
+def _docker(engine: Engine, arguments: list[str], advice: str, wrapper: Sequence[str] = ()) -> None:
+    """Run the `docker` program, through the command `wrapper` if there is one.
+
+    If it fails, raise CommandFailed with the end of its output and the advice.
+    """
     environment = {**engine.program_environment(), "BUILDX_NO_DEFAULT_ATTESTATIONS": "1"}
-    result = programs.run([engine.program(), *arguments], BUILD_SECONDS, env=environment, stderr=programs.MERGED)
+    argv = [*wrapper, engine.program(), *arguments]
+    result = programs.run(argv, BUILD_SECONDS, env=environment, stderr=programs.MERGED)
     if result.timed_out:
         message = f"docker {arguments[0]} did not end within {BUILD_SECONDS:g} s. The stack is unchanged"
         raise CommandFailed(message, timed_out=True)

@@ -32,7 +32,7 @@ def settings(project: Project) -> dict[str, str]:
     parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres, "proxy": project.has_proxy}
     switches = {"TASKS": project.has_tasks, "HAS_APP": project.has_tasks and project.variables.get(APP)}
     values |= {name: "yes" if is_on else "" for name, is_on in switches.items()}
-    return values | {"PARTS": " ".join(filter(parts.get, parts))}
+    return values | {"STACK": project.stack, "PARTS": " ".join(filter(parts.get, parts))}
 
 
 def main() -> int:

@@ -128,7 +128,13 @@ def _build_stages(engine: Engine, tag: str, file: str, *arguments: str) -> None:
 
 def _docker_build(engine: Engine, tag: str, file: str, arguments: Iterable[str], context: Path, *more: str) -> None:
     command = ["docker", "build", "--quiet", "--network", "host", "--tag", tag, "--file", str(PROJECT / file), *more]
+    if not _is_official(engine):
+        command.insert(0, str(PROJECT / "scripts" / "with-logins.sh"))
     _succeed(engine, [*command, *(f"--build-arg={one}" for one in arguments), str(context)], BUILDER)
+
+
+def _is_official(engine: Engine) -> bool:
+    return engine.directory.name == _store(OFFICIAL)
 
 
 def _copy_layers(source: Path, target: Path) -> None:

@@ -20,7 +20,7 @@ UNNAMED_SERIES = "4.1"  # the series if .env names none; a newly written .env al
 UBUNTU = "ubuntu"
 ALPINE = "alpine"
 # For each variable, the images to look for if it is not set, in order of preference. The stand-ins are made by
-# scripts/images.sh where no official image can be pulled.
+# scripts/images.sh on request.
 CANDIDATES = {
     "IMAGE": ("rmqcluster:latest",),
     "REDIS_IMAGE": ("redis:8-alpine", "rmqcluster/standin-redis:sid", "rmqcluster/standin-redis:trixie"),

@@ -1,6 +1,7 @@
 """Which images `make build` takes, by a `docker` that has nothing and can pull nothing."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -13,13 +14,22 @@ from tests.support.common import PATIENCE_SECONDS
 pytestmark = pytest.mark.ci
 
 TOP = Path(__file__).parents[4]
+PASSWORD = "made-up-password"
+INDEX, PROXY = f"https://me:{PASSWORD}@index.invalid/simple", f"http://me:{PASSWORD}@proxy.invalid:3128"
+OPEN_PROXY = "http://open.invalid:3128"
+WITH_PIP = ("scheduler", "project", "requirements")
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root makes a stand-in")
 DOCKER = """#!/bin/sh
 echo "BUILDKIT=$DOCKER_BUILDKIT $*" >>"$0.asked"
+[ "$1" != build ] || echo "$PIP_INDEX_URL $http_proxy" >>"$0.logins"
 case "$1 $2" in
   "version " | "build "*) exit 0 ;;
   "buildx version") exit "${BUILDX_CODE:-1}" ;;
-  "run "*) echo 4.3.6; exit 0 ;;
-  "image inspect") case $* in *here* | *Size* | *${HAS:-here}*) echo 1; exit 0 ;; esac ;;
+  "run "*) case $* in *grep*) echo "${CREDENTIALS_IN:-}" ;; *) echo 4.3.6 ;; esac; exit 0 ;;
+  "import "*) cat >"$0.layer"; exit 0 ;;
+  "${STACK_HAS:-nothing} ls") case $* in *namespace=fog) echo fog_rabbitmq1 ;; esac; exit 0 ;;
+  "image inspect") case $* in *rmqcluster.base*) echo "${LAST_BASE:-}"; exit 0 ;;
+    *here* | *Size* | *${HAS:-here}*) echo 1; exit 0 ;; esac ;;
   "pull -q") echo "denied: log in first" >&2 ;;
 esac
 exit 1
@@ -58,20 +68,77 @@ def test_an_image_that_is_asked_for_has_no_stand_in(programs: Path) -> None:
     assert "stand-in" not in done.stderr
 
 
-def test_only_the_usual_image_has_a_stand_in(programs: Path) -> None:
-    """Where no official image can be pulled, one from Debian packages is tried, and that is said."""
-    done = images(programs)
+@pytest.mark.parametrize(
+    "host", [{}, {"HAS": "redis:sid"}, {"HAS": "redis:sid", "STACK_HAS": "volume", "STACK": "another"}]
+)
+def test_a_new_stack_gets_no_stand_in_unasked(programs: Path, host: dict[str, str]) -> None:
+    done = images(programs, **host)
 
-    assert done.returncode == 1
+    assert (done.returncode, done.stdout) == (1, "")
     assert "redis:8-alpine is not here and cannot be pulled: denied: log in first" in done.stderr
-    assert "a stand-in takes its place" in done.stderr
+    assert "STANDIN=sid" in done.stderr
+    assert "debootstrap" not in done.stderr
 
 
-def test_a_stand_in_that_is_here_is_not_exchanged_for_a_newer_one(programs: Path) -> None:
-    assert images(programs, HAS="redis:trixie").stdout == "REDIS_IMAGE=rmqcluster/standin-redis:trixie\n"
+@pytest.mark.parametrize("trace", ["service", "volume"])
+def test_an_existing_stack_keeps_its_stand_in(programs: Path, trace: str) -> None:
+    done = images(programs, HAS="redis:trixie", STACK_HAS=trace)
+
+    assert done.stdout == "REDIS_IMAGE=rmqcluster/standin-redis:trixie\n"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root makes a stand-in")
+@pytest.mark.parametrize(("last_base", "code"), [("rmqcluster/standin-rabbitmq:trixie", 0), ("rabbitmq:4.3", 1)])
+def test_members_keep_the_base_of_their_last_build(programs: Path, last_base: str, code: int) -> None:
+    result, _, asked = build(programs, "", HAS="standin-rabbitmq", STACK_HAS="service", LAST_BASE=last_base)
+
+    assert (result, re.findall(r" BASE=(\S+)", asked)) == (code, [] if code else [last_base])
+
+
+@pytest.fixture
+def logins(programs: Path) -> dict[str, str]:
+    """The variables of a machine whose index and proxy need a login, and on which a stand-in can be made."""
+    (programs / "debootstrap").write_text('#!/bin/sh\nmkdir -p "$3/etc/apt/apt.conf.d" "$3/usr/sbin"\n')
+    (programs / "apt.conf").write_text(f'Acquire::http::Proxy "{PROXY}";\nAcquire::https::Proxy "{OPEN_PROXY}";\n')
+    return {"PIP_INDEX_URL": INDEX, "APT_CONFIG": str(programs / "apt.conf")}
+
+
+@needs_root
+def test_a_stand_in_is_built_with_the_logins_but_does_not_keep_them(programs: Path, logins: dict[str, str]) -> None:
+    done = images(programs, STANDIN="sid", **logins)
+
+    assert done.returncode == 0, done.stderr
+    layer = (programs / "docker.layer").read_text(errors="replace")
+    assert OPEN_PROXY in layer
+    assert PASSWORD not in layer + done.stderr + (programs / "docker.asked").read_text()
+    assert (programs / "docker.logins").read_text() == f"{INDEX} {PROXY}\n"
+
+
+@needs_root
+def test_a_mirror_with_a_login_is_refused(programs: Path, logins: dict[str, str]) -> None:
+    done = images(programs, STANDIN="sid", DEBIAN_MIRROR=f"http://me:{PASSWORD}@mirror.invalid/", **logins)
+
+    assert (done.returncode, (programs / "docker.layer").exists()) == (78, False)
+    assert "DEBIAN_MIRROR has a login" in done.stderr
+    assert PASSWORD not in done.stderr
+
+
+def test_nothing_is_built_on_a_stand_in_that_holds_credentials(programs: Path) -> None:
+    line = "RABBITMQ_BASE=rmqcluster/standin-rabbitmq:trixie"
+    code, said, asked = build(programs, line, HAS="standin-rabbitmq", CREDENTIALS_IN="/etc/pip.conf")
+
+    assert (code, " build " in asked) == (78, False)
+    assert "replace those credentials, delete the images that were pushed, and build once with STANDIN=trixie" in said
+
+
+@pytest.mark.parametrize("file", ["Dockerfile", *(f"image/{name}.Dockerfile" for name in WITH_PIP)])
+def test_only_a_stage_that_is_thrown_away_knows_the_index(file: str) -> None:
+    *_, with_pip, result = (TOP / file).read_text().split("\nFROM ")
+
+    assert with_pip.index("\nARG PIP_INDEX_URL\n") < with_pip.index("pip install")
+    assert "PIP_INDEX_URL" not in result
+
+
+@needs_root
 def test_a_package_for_the_host_is_announced_first(programs: Path) -> None:
     (programs / "debootstrap").rename(programs / "apt-get")
     for name in ("bash", "dirname", "sha256sum", "cut", "cat", "mktemp", "tail"):
@@ -144,7 +211,7 @@ def test_the_base_follows_dotenv(programs: Path, line: str, base: str, named: st
 
 
 def test_a_stand_in_of_another_series_is_announced(programs: Path) -> None:
-    code, said, _ = build(programs, "RABBITMQ_SERIES=4.2", HAS="rabbitmq:sid")
+    code, said, _ = build(programs, "RABBITMQ_SERIES=4.2", HAS="rabbitmq:sid", STACK_HAS="service")
 
     assert code == 0
     assert "it has RabbitMQ 4.3.6\nbuild: warning: that is not RABBITMQ_SERIES=4.2" in said
