@@ -34,8 +34,9 @@ fun(VHost, Name) ->
         false = rabbit_maintenance:is_being_drained_local_read(node()),
         #{name := Id} = ReadState(),
         Directory = osiris_log:directory(#{name => Id}),
-        Kept = filename:join([filename:dirname(filename:dirname(Directory)), "kept-replicas",
-            integer_to_binary(os:system_time(second)), Id]),
+        %% The time alone could be that of an earlier try. A copy onto its links would empty the replica's own files.
+        Try = lists:concat([os:system_time(second), "-", rand:uniform(1 bsl 40)]),
+        Kept = filename:join([filename:dirname(filename:dirname(Directory)), "kept-replicas", Try, Id]),
         ok = filelib:ensure_dir(filename:join(Kept, "file")),
         {ok, Files} = file:list_dir(Directory),
         lists:foreach(fun(File) -> Keep(filename:join(Directory, File), filename:join(Kept, File)) end, Files),
