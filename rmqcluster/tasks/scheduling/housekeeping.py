@@ -220,7 +220,8 @@ class Upkeep:
         """Delete some of the rows that are too old to keep.
 
         Finished tasks with all that belongs to them, the audit trail and dead letters are kept for the retention
-        period, and the rows of workers and waits for a day.
+        period, and the rows of workers and waits for a day. A row has to be that old by the database's clock and by
+        this host's, so that one clock that is ahead deletes nothing early.
         """
         for table, column, key in (
             ("task", "finished_at", "id"),
@@ -235,7 +236,8 @@ class Upkeep:
             days = self._retention_days if column != "seen_at" else 1
             self._connection.execute(
                 f"delete from {table} where {key} = any(array(select {key} from {table}"  # noqa: S608 - made of constants
-                f" where {column} < now() - %s * interval '1 day' limit {REMOVED_AT_ONCE} for update skip locked))",
-                (days,),
+                f" where {column} < least(now(), to_timestamp(%s)) - %s * interval '1 day'"
+                f" limit {REMOVED_AT_ONCE} for update skip locked))",
+                (time.time(), days),
             )
         self._connection.execute(unique_keys.REMOVE_OLD, (self._retention_days, REMOVED_AT_ONCE))
