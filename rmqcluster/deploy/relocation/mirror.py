@@ -81,9 +81,12 @@ def update(source: DataDirectory, mirror: Mirror, *, is_stopped: bool) -> Iterat
 
     The result is exact only if the member `is_stopped`. Raises OSError.
     """
-    settled_ns = (datetime.now(UTC).timestamp() - SETTLED_SECONDS) * 1e9
+    now_ns = datetime.now(UTC).timestamp() * 1e9
     present = dict(mirror.listing())
     wanted = listing(source)
+    # The file system's clock may be behind this one, so another file has to show that it has moved on too.
+    newest_ns = max((entry.mtime_ns for entry in wanted.values()), default=0)
+    settled_ns = min(now_ns, newest_ns) - SETTLED_SECONDS * 1e9
     for name, entry in reversed(list(present.items())):
         if name not in wanted or stat.S_IFMT(wanted[name].mode) != stat.S_IFMT(entry.mode):
             mirror.delete(name)

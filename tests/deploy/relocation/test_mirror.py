@@ -69,6 +69,7 @@ def test_the_last_pass_brings_every_change_and_reads_no_settled_file(source, tar
     for name in ("kept", "appended", "shortened", "deleted", "directory/file"):
         write_old(source.base / "n" / name, b"a" * 2 * BLOCK)
     (source.base / "n/link").symlink_to(source.base / "n/kept")
+    (source.base / "n/deleted").touch()
     copy(source, target, is_stopped=False)
     (source.base / "n/appended").write_bytes(b"a" * 2 * BLOCK + b"b")
     (source.base / "n/shortened").write_bytes(b"a" * BLOCK)
@@ -85,10 +86,13 @@ def test_the_last_pass_brings_every_change_and_reads_no_settled_file(source, tar
     assert (target.base / "n/link").resolve() == target.base / "n/kept"
 
 
-def test_a_change_within_one_tick_of_the_time_stamp_is_not_missed(source, target):
+@pytest.mark.parametrize("late_seconds", [0, 300, -300])
+def test_a_change_within_one_tick_of_the_time_stamp_is_not_missed(source, target, late_seconds):
+    """The file system may have a clock of its own."""
     file = source.base / "n/log"
     file.write_bytes(b"first")
-    stamp = file.stat().st_mtime_ns
+    stamp = file.stat().st_mtime_ns - late_seconds * 10**9
+    os.utime(file, ns=(stamp, stamp))
     copy(source, target, is_stopped=False)
     file.write_bytes(b"later")
     os.utime(file, ns=(stamp, stamp))
