@@ -1,9 +1,8 @@
 """A lock that allows one rolling change of a stack at a time, whichever manager it is started from.
 
 The lock is the Swarm config `STACK_busy`, and its holder renews it every few seconds by changing a label. Another
-command takes it over only after watching it go unrenewed, so no clocks are compared. The exception is the lock of an
-earlier release, which is judged by its age. A holder that was merely slow finds its lock gone when it next calls the
-function that `alone` yields.
+command takes it over only after watching it go unrenewed, so no clocks are compared. A holder that was merely slow finds
+its lock gone when it next calls the function that `alone` yields.
 """
 
 import os
@@ -11,7 +10,7 @@ import socket
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any
 
 from rmqcluster.base.retry import Retry
@@ -26,9 +25,6 @@ LABEL = "rmqcluster.busy"  # describes the holder
 BEAT_LABEL = "rmqcluster.beat"  # changes with each renewal
 RENEW_SECONDS = 3.0
 ABANDONED_SECONDS = 20.0
-# Earlier releases do not renew the lock, so theirs counts as abandoned at an age that none of their changes
-# reaches.
-UNRENEWED_AGE = timedelta(hours=1)
 GIVE_BACK_SECONDS = 20.0
 POLL_SECONDS = 1.0
 
@@ -77,7 +73,7 @@ def _take(engine: Engine, stack: str, claimant: str, say: Say, *, may_take_over:
             return str(config["ID"])
         if not may_take_over or not _is_abandoned(engine, config, holder, say):
             holder_renews = BEAT_LABEL in specs.labels_of(config)
-            manual_fix = "" if holder_renews else f". If it was killed, wait an hour, or type:  docker config rm {name}"
+            manual_fix = "" if holder_renews else f". If it was killed, type:  docker config rm {name}"
             raise Busy(
                 f"stack {stack} is being changed: {holder}. Try again when that has finished{manual_fix}"
             ) from error
@@ -88,11 +84,10 @@ def _take(engine: Engine, stack: str, claimant: str, say: Say, *, may_take_over:
 def _is_abandoned(engine: Engine, config: Mapping[str, Any], holder: str, say: Say) -> bool:
     """Tell whether the lock's holder is gone, by watching for a renewal for up to ABANDONED_SECONDS.
 
-    The lock of an earlier release is never renewed, and is judged by its age instead.
+    The lock of an earlier release is never renewed, so only the operator can tell.
     """
     if BEAT_LABEL not in specs.labels_of(config):
-        created = config.get("CreatedAt")
-        return created is not None and datetime.now(UTC) - datetime.fromisoformat(created) > UNRENEWED_AGE
+        return False
 
     def is_renewed() -> bool:
         latest = specs.find_config(engine, config["Spec"]["Name"])

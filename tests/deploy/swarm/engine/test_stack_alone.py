@@ -69,14 +69,13 @@ def of_an_earlier_release(minutes: int) -> dict:
     return {**HOLDER, "CreatedAt": f"{datetime.now(UTC) - timedelta(minutes=minutes):%FT%T}.123456789Z"}
 
 
-@pytest.mark.parametrize("holder", [lambda: lease(7), lambda: of_an_earlier_release(61)])
-def test_the_lock_of_a_killed_command_is_taken_over(server, engine, monkeypatch, holder) -> None:
-    held(server, monkeypatch, holder)
+def test_the_lock_of_a_killed_command_is_taken_over(server, engine, monkeypatch) -> None:
+    held(server, monkeypatch, lambda: lease(7))
     with alone(engine, "fog", "make up", print):
         assert server.changes == ["POST /configs/create", "DELETE /configs/k", "POST /configs/create"]
 
 
-@pytest.mark.parametrize("holder", [map(lease, count()).__next__, lambda: of_an_earlier_release(59)])
+@pytest.mark.parametrize("holder", [map(lease, count()).__next__, lambda: of_an_earlier_release(61)])
 def test_the_lock_of_a_running_command_is_not(server, engine, monkeypatch, holder) -> None:
     held(server, monkeypatch, holder)
     with pytest.raises(Busy, match="make up on manager2"), alone(engine, "fog", "make up", print):
