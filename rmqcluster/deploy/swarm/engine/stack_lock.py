@@ -1,8 +1,8 @@
 """A lock that allows one rolling change of a stack at a time, whichever manager it is started from.
 
 The lock is the Swarm config `STACK_busy`, and its holder renews it every few seconds by changing a label. Another
-command takes it over only after watching it go unrenewed, so no clocks are compared. A holder that was merely slow finds
-its lock gone when it next calls the function that `alone` yields.
+command takes it over only after watching it go unrenewed, so no clocks are compared. A holder that was merely slow
+finds its lock gone when it next calls the function that `alone` yields.
 """
 
 import os
