@@ -12,11 +12,12 @@ from typing import Any, TypeVar
 
 import click
 
+from rmqcluster.base.commands import Command
 from rmqcluster.cli import questions
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import echo_json
 from rmqcluster.cli.terminal import say, waiting_for
-from rmqcluster.deploy.rollout.definitions import with_correction
+from rmqcluster.deploy.rollout.definitions import leaves_drift, with_correction
 from rmqcluster.deploy.rollout.loop import Rollout
 from rmqcluster.deploy.rollout.model import SIZES, Consent, Platform, RolloutPlan
 from rmqcluster.deploy.rollout.text import plan_text, refusal_text
@@ -138,7 +139,8 @@ def agree(plan: RolloutPlan, options: PlanOptions) -> RolloutPlan:
     Raises click.Abort if consent is refused. With `options.offers_correction`, correcting drift is offered in a
     separate question, if there is a terminal. It is added to the plan only after a yes to that, or with `--yes`.
     """
-    reasons = dict.fromkeys(str(step.consent) for step in plan.steps if step.consent not in (None, *options.agreed))
+    consents = [*(step.consent for step in plan.steps), Consent.DISCARD if plan.transient else None]
+    reasons = dict.fromkeys(str(consent) for consent in consents if consent not in (None, *options.agreed))
     if reasons:
         question = Question(f"This needs your consent ({'; '.join(reasons)}; --yes gives it). Continue?")
         confirm(question, RunOptions(yes=options.yes))
@@ -153,6 +155,14 @@ def _wants_correction() -> bool:
     return sys.stdin.isatty() and questions.confirm("Correct the drift?", abort=False, err=True)
 
 
+def report_drift(plan: RolloutPlan, options: PlanOptions) -> int:
+    """Say if `up` has left drift, and return the exit code for that. A script must not take it for success."""
+    if not (options.offers_correction and leaves_drift(plan)):
+        return int(ExitCode.OK)
+    say(f"The brokers still differ from the definitions. To correct that drift, type:  {Command('up --yes')}", err=True)
+    return int(ExitCode.DEGRADED)
+
+
 def follow(
     platform: Platform,
     plan: RolloutPlan,
@@ -161,11 +171,11 @@ def follow(
     *,
     yes: bool = False,
     while_waiting: Callable[[], None] = lambda: None,
-) -> None:
-    """Carry out the rollout, and print its progress.
+) -> RolloutPlan:
+    """Carry out the rollout, print its progress, and return the plan as it was carried out.
 
     `command` is what the operator can type to continue it after an interruption. The spinner shows "waiting for
     `what`".
     """
     with waiting_for(what, say) as progress:
-        Rollout(platform, plan, command, progress, while_waiting=while_waiting).run(yes=yes)
+        return Rollout(platform, plan, command, progress, while_waiting=while_waiting).run(yes=yes)

@@ -27,6 +27,11 @@ class RunOptions:
     yes: bool = False
     as_json: bool = False
 
+    @property
+    def is_plan_read(self) -> bool:
+        """Whether the operator sees the plan before the change is made."""
+        return self.only_plan or not self.yes
+
 
 @dataclass(frozen=True, slots=True)
 class Question:

@@ -1,4 +1,4 @@
-"""Counts the messages that a member would lose by stopping, for the plan of its move."""
+"""Counts the messages that a member would lose by stopping, for the plan of a restart or a stop."""
 
 from typing import Any
 

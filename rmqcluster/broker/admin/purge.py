@@ -1,23 +1,47 @@
-"""Purges every classic and quorum queue through the management API, and reports the outcome for each.
+"""Purges classic and quorum queues through the management API, and reports the outcome for each.
 
 Streams are left alone. RabbitMQ cannot purge one: only its retention removes its messages.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
+from rmqcluster.base.commands import Command
 from rmqcluster.base.text import printable
 from rmqcluster.broker.http import ApiClosed, ManagementClient, StatusError, api_path
 from rmqcluster.cluster.core.queues.held import held_back
-from rmqcluster.errors import CommandFailed, RmqclusterError
+from rmqcluster.errors import CommandFailed, RmqclusterError, WrongArgument
 
 PLANNED, PURGED, FAILED, LEFT_ALONE = "planned", "purged", "failed", "left_alone"  # the outcome for a queue
 Entry = dict[str, Any]  # one queue of the report, with the fields that `planned` gives it
 
 
-def plan(admin: ManagementClient) -> list[Entry]:
-    """List every queue with what a purge would do to it, without changing anything."""
-    return [planned(row) for row in admin.rows("/api/queues?disable_stats=true&enable_queue_totals=true")]
+def plan(admin: ManagementClient, names: Collection[str] = (), vhost: str | None = None) -> list[Entry]:
+    """List the chosen queues with what a purge would do to each, without changing anything. See `chosen`."""
+    rows = admin.rows("/api/queues?disable_stats=true&enable_queue_totals=true")
+    return chosen([planned(row) for row in rows], names, vhost)
+
+
+def chosen(entries: list[Entry], names: Collection[str], vhost: str | None) -> list[Entry]:
+    """Return the queues of these names, or all if there are no names. `vhost` limits the choice to that virtual host.
+
+    Raises WrongArgument if a name fits no queue or several, or if the virtual host has no queue.
+    """
+    candidates = [entry for entry in entries if vhost in (None, entry["vhost"])]
+    where = "" if vhost is None else f" in the virtual host {printable(vhost)}"
+    for name in names:
+        vhosts = sorted(printable(entry["vhost"]) for entry in candidates if entry["name"] == name)
+        if not vhosts:
+            raise WrongArgument(
+                f"there is no queue {printable(name)}{where}. Nothing was purged. See: {Command('queues')}"
+            )
+        if len(vhosts) > 1:
+            raise WrongArgument(
+                f"{', '.join(vhosts)} each have a queue {printable(name)}. Nothing was purged. Choose one with --vhost"
+            )
+    if where and not candidates:
+        raise WrongArgument(f"there is no queue{where}. Nothing was purged. See: {Command('queues')}")
+    return [entry for entry in candidates if not names or entry["name"] in names]
 
 
 def planned(row: Mapping[str, Any]) -> Entry:
@@ -35,12 +59,12 @@ def planned(row: Mapping[str, Any]) -> Entry:
     } | ({"held": held} if held else {})
 
 
-def purge(admin: ManagementClient) -> Iterator[Entry]:
-    """Purge the queues, and yield each one's entry with its outcome.
+def purge(admin: ManagementClient, names: Collection[str] = (), vhost: str | None = None) -> Iterator[Entry]:
+    """Purge the chosen queues, and yield each one's entry with its outcome.
 
     A queue that RabbitMQ refuses to purge is marked as failed, and the others follow. Raises BrokerUnavailable.
     """
-    for entry in plan(admin):
+    for entry in plan(admin, names, vhost):
         if entry["outcome"] == PLANNED:
             try:
                 admin.send("DELETE", api_path("queues", entry["vhost"], entry["name"], "contents"))

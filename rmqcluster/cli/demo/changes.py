@@ -99,14 +99,19 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
         if plan.steps or plan.not_compared:
             with ended_in_order(), waiting_for("the members", say) as progress:
                 platform.say = progress
-                Rollout(platform, plan, command, progress).run(yes=options.yes)
+                plan = Rollout(platform, plan, command, progress).run(yes=options.yes)
         platform.tidy()  # removes members beyond the wanted size, and records the end of any rotation
     except RmqclusterError as error:
         undo_command = change.way_back(platform.demo)
         advice = f"\nThe demo has an unfinished change. To withdraw it, type: {undo_command}" if undo_command else ""
         raise type(error)(f"{error}{advice}") from error
     has_filled_queues = may_fill_queues(plan) and Observer(platform).survey().full_queues
-    return int(ExitCode.DEGRADED if has_filled_queues else ExitCode.OK)
+    return rollout.report_drift(plan, options) or int(ExitCode.DEGRADED if has_filled_queues else ExitCode.OK)
+
+
+def stop_losses(link: Path) -> list[str]:
+    """Return a line for each queue that would lose transient messages if the demo stopped now."""
+    return Observer(_platform(state.load(link))).stop_losses()
 
 
 def has_only_full_queues(demo: DemoState) -> bool:

@@ -26,7 +26,7 @@ from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, REDIS_PASS, chosen, is_continued
 from rmqcluster.deploy.rollout.text import refusal_text
 from rmqcluster.deploy.swarm.project import environment
-from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
+from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.operate.targets.over_ssh import SshTarget
 
 _PEM_SECRETS = (CERTIFICATES, AUTHORITY)
@@ -150,7 +150,10 @@ def down(target: SshTarget, options: RunOptions) -> int:
                 progress(killed_in_words(name))
         return Printout(f"{target.name} is down; its data is kept. Back: {UP}", outcome | {"done": True})
 
-    plan = Printout(f"This stops the members on {', '.join(fleet.hosts)}; their data stays.", outcome)
+    losses = Observer(HostsPlatform(fleet, None)).stop_losses() if fleet.started and options.is_plan_read else []
+    plan = Printout(
+        "\n".join([f"This stops the members on {', '.join(fleet.hosts)}; their data stays.", *losses]), outcome
+    )
     return carry_out(Proposal(plan, stop, "the end of all its parts", [Question()]), options)
 
 
@@ -190,7 +193,10 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
         if not plan.steps:
             with waiting_for("the members", say) as progress:
                 change.await_health(progress)
-        rollout.follow(change.platform, plan, str(UP), "the members", yes=options.yes)
+        plan = rollout.follow(change.platform, plan, str(UP), "the members", yes=options.yes)
         change.platform.tidy()
+        if plan.steps:
+            with waiting_for("the members", say) as progress:
+                change.await_health(progress, "the change is applied")
     say(f"{target.name} is up. See: {STATUS}")
-    return int(ExitCode.OK)
+    return rollout.report_drift(plan, options)

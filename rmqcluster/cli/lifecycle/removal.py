@@ -14,7 +14,7 @@ from rmqcluster.cli.lifecycle.refusals import as_stack
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, TypedName, carry_out, render, run_options
 from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.deploy.demo import acts as demo_acts
-from rmqcluster.errors import ExitCode
+from rmqcluster.errors import ExitCode, RmqclusterError
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.local import DemoTarget
 from rmqcluster.operate.targets.over_ssh import SshTarget
@@ -52,7 +52,8 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
         stack = as_stack(target, STOP_ON_HOSTS)
         warn_of_unfinished_rotation(stack)
         warn_of_guests(stack)
-    plan = Printout(f"This stops {target.name}; its data stays.", outcome)
+    losses = _stop_losses(target) if options.is_plan_read else []
+    plan = Printout("\n".join([f"This stops {target.name}; its data stays.", *losses]), outcome)
     return carry_out(Proposal(plan, stop, "the end of all its parts", [Question()]), options)
 
 
@@ -95,6 +96,20 @@ def _is_deployed(target: ClusterTarget) -> bool:
     from rmqcluster.deploy.swarm.deploy import acts
 
     return acts.is_there(stack.inside.engine, stack.stack)
+
+
+def _stop_losses(target: ClusterTarget) -> list[str]:
+    """Return a line for each queue that would lose transient messages. A failure to count does not prevent a stop."""
+    from rmqcluster.cli.demo import changes as demo
+
+    try:
+        if isinstance(target, DemoTarget):
+            return demo.stop_losses(target.directory)
+        from rmqcluster.cli.swarm import changes
+
+        return changes.stop_losses(as_stack(target, STOP_ON_HOSTS))
+    except RmqclusterError:
+        return ["Transient messages could not be counted, and any that classic queues have are lost."]
 
 
 def _stop(target: ClusterTarget, progress: Say) -> None:

@@ -25,10 +25,9 @@ def restart_broker(session: Session, node: str, options: RunOptions) -> int:
     view = session.store.snapshot()
     node = resolve(node, members.known(view))
     # With --yes nobody reads the plan first, and `end_broker` inspects the queues anyway.
-    is_plan_read = options.only_plan or not options.yes
-    refusal = broker_restart.refusal(session, view, node, asks_queues=is_plan_read)
+    refusal = broker_restart.refusal(session, view, node, asks_queues=options.is_plan_read)
     consequences = broker_restart.consequences(view, node)
-    if is_plan_read and refusal is None:
+    if options.is_plan_read and refusal is None:
         consequences += broker_restart.federation_costs(session, node)
 
     def apply(progress: Say) -> Printout:

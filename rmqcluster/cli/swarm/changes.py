@@ -29,6 +29,7 @@ from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_healt
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
+from rmqcluster.deploy.rollout import transient
 from rmqcluster.deploy.rollout.definitions import may_fill_queues
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import RolloutPlan
@@ -228,7 +229,9 @@ def roll_out(
                 environment.set_values(dotenv, reclaimed)
                 _reclaim_postgres(inside, prepared, platform)
             guard = OverlayGuard(inside)
-            rollout.follow(platform, plan, str(UP), f"stack {inside.stack}", yes=options.yes, while_waiting=guard.check)
+            plan = rollout.follow(
+                platform, plan, str(UP), f"stack {inside.stack}", yes=options.yes, while_waiting=guard.check
+            )
             survey = Observer(platform).survey()
             deployment.finish(prepared, platform, inside, rotation.previous(dotenv))
             if definitions:
@@ -237,7 +240,7 @@ def roll_out(
                 drain.await_drained(inside, progress)
         code = _say_outcome(inside, plan, survey)
         _say_addresses(inside, prepared.project, survey.adopting)
-        return code
+        return max(code, rollout.report_drift(plan, options))
 
 
 def _reclaim_postgres(inside: Inside, prepared: up.Prepared, platform: SwarmPlatform) -> None:
@@ -305,20 +308,27 @@ def restart_members(target: StackTarget, options: PlanOptions) -> int:
     """
     with place(target) as inside:
         members = deployed_members(inside)
+        with stack_platform(inside, None, "", say) as platform, waiting_for("the plan", say):
+            plan = Observer(platform).restart_plan()
         if options.only_plan:
-            with stack_platform(inside, None, "", say) as platform, waiting_for("the plan", say):
-                plan = Observer(platform).restart_plan()
             return rollout.show(plan, options, unchanged="", where=_where(inside))
+        for line in transient.lines(plan.transient):
+            say(line)
         manner = ", one after the other" if len(members) > 1 else ": an outage"
         ask(f"This restarts {', '.join(members)}{manner}. Continue?", yes=options.yes)
         with stack_platform(inside, None, str(RESTART), say) as platform:
             if refusal := next(expiry_refusals(platform.observe()), ""):
                 raise OperationRefused(refusal)
             request_restart(platform)
-            plan = Observer(platform).plan()
-            rollout.follow(platform, plan, str(RESTART), "the brokers", yes=True)
+            rollout.follow(platform, plan, str(RESTART), "the brokers", yes=options.yes)
             survey = Observer(platform).survey()
         return _say_outcome(inside, plan, survey)
+
+
+def stop_losses(target: StackTarget) -> list[str]:
+    """Return a line for each queue that would lose transient messages if the stack stopped now."""
+    with stack_platform(target.inside, None, "", say) as platform:
+        return Observer(platform).stop_losses()
 
 
 class _Alias(PassingCommand):

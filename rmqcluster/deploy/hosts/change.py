@@ -98,10 +98,10 @@ class HostsChange:
             plan, differences=differences, warnings=(*checks.warnings, *plan.warnings), afterwards=afterwards
         )
 
-    def await_health(self, say: Say) -> None:
-        """Give a cluster that needs no change a short time to become healthy, and more while a copy or boot advances.
+    def await_health(self, say: Say, outcome: str = "there is nothing to change") -> None:
+        """Give the cluster a short time to become healthy, and more while a copy or boot advances.
 
-        Raises NotReplicated if it does not.
+        Raises NotReplicated if it does not. That message begins with `outcome`.
         """
         observer = Observer(self.platform)
         tell = changes(lambda text: say(f"  {text}"))
@@ -113,9 +113,7 @@ class HostsChange:
             return tell(survey.unsettled)
 
         if trouble := Retry(SETTLE_SECONDS, 1.0, has_advanced=watch.take_advance).until_gone(unsettled):
-            raise NotReplicated(
-                f"there is nothing to change, but the cluster is not healthy: {trouble.rstrip('.')}. See: {STATUS}"
-            )
+            raise NotReplicated(f"{outcome}, but the cluster is not healthy: {trouble.rstrip('.')}. See: {STATUS}")
 
     def _warnings(self) -> Iterator[str]:
         fleet = self._fleet

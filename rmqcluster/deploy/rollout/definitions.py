@@ -102,6 +102,11 @@ def advice(plan: DefinitionsPlan) -> Iterator[str]:
         yield "The leftovers stay, unless you add --remove-leftovers."
 
 
+def leaves_drift(plan: RolloutPlan) -> bool:
+    """Tell whether the brokers still differ from the definitions after this plan, as it was agreed."""
+    return plan.definitions is not None and plan.definitions.can_correct and not plan.definitions.corrects
+
+
 def may_fill_queues(plan: RolloutPlan) -> bool:
     """Tell whether a full queue may be this plan's doing, as it may if the definitions are not compared yet."""
     if plan.definitions is None or plan.not_compared:

@@ -17,7 +17,7 @@ from rmqcluster.base.retry import Retry, changes
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
 from rmqcluster.cluster.core.logins import accepts_logins, keeps_clients_out
 from rmqcluster.cluster.core.operations import FEDERATION_AT_RISK, TOO_FEW_REPLICAS
-from rmqcluster.deploy.rollout import definitions, logins, moves, planner, publishing, upgrade
+from rmqcluster.deploy.rollout import definitions, logins, moves, planner, publishing, transient, upgrade
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.deploy.rollout.login_probe import LoginProbe
 from rmqcluster.deploy.rollout.message_probe import with_messages, with_messages_through
@@ -42,6 +42,7 @@ from rmqcluster.errors import ExitCode, NotRunning, OperationRefused, PlatformUn
 WAIT_SECONDS = 600.0  # how long one move may wait while no copy or boot advances
 COMMAND_SECONDS = 3600.0  # the time limit of a command; it is run again if a copy has advanced meanwhile
 FAILING_SECONDS = 15.0  # how long a member's failure has to last, unless it is certain
+PASSING_SECONDS = 15.0  # how long to wait for what may pass by itself, such as an alarm or messages in transit
 NOTE_SECONDS = 15.0  # how often the note is renewed while a command runs
 POLL_SECONDS = 1.0
 EAGER_POLL_SECONDS = 0.1  # used right after the definitions were applied, when only a queue inspection is missing
@@ -103,12 +104,14 @@ class Rollout:
         # The options of `survey` that set the note. At first they remove any that a killed run has left.
         self._note: tuple[str, ...] = NO_NOTE
         self._failing_since: dict[str, float] = {}  # by member
+        self._waiting_since: dict[str, float] = {}  # by what is waited for, until the next move succeeds
         self._is_finished = self._yes = False
 
-    def run(self, *, yes: bool = False) -> None:
-        """Make moves until no step is left and the cluster is healthy.
+    def run(self, *, yes: bool = False) -> RolloutPlan:
+        """Make moves until no step is left and the cluster is healthy, or has trouble that is none of their doing.
 
-        `yes` means that the operator has also agreed to steps that the plan did not foresee.
+        `yes` means that the operator has also agreed to steps that the plan did not foresee. Returns the plan, with the
+        comparison of the definitions if that had to wait until now.
 
         Raises NotRunning if a member fails, NotReplicated if there is no progress for `WAIT_SECONDS`, and
         OperationRefused if a step may not be taken.
@@ -134,6 +137,10 @@ class Rollout:
             if self._note != NO_NOTE:
                 self._observer.survey(*NO_NOTE)
             raise
+        return self._plan if self._has_compared() else replace(self._plan, definitions=self._observer.definitions)
+
+    def _has_compared(self) -> bool:
+        return self._plan.definitions is not None and not self._plan.definitions.failure
 
     def _new_watch(self) -> ProgressWatch:
         return ProgressWatch(lambda line: self._say(f"  {line}"), self._timer.monotonic)
@@ -164,6 +171,8 @@ class Rollout:
                     return proxy_trouble
                 if isinstance(next_move, Define) and (delay := self._check_discards(observed)):
                     return delay
+                if delay := self._check_transient(observed, steps[0], next_move):
+                    return delay
                 blocker = self._make(next_move)
                 if isinstance(next_move, Deploy) and not any(seat.deployed for seat in observed.deployment.seats):
                     self._while_waiting()
@@ -173,7 +182,7 @@ class Rollout:
             if self._note != NO_NOTE:
                 self._note = NO_NOTE
                 return ""
-            last_move = moves.last_move(observed) or self._test_started(observed)
+            last_move = self._last_move(observed) or self._test_started(observed)
             if last_move is None and observed.definitions and observed.definitions.failure:
                 return self._observer.compare_again(observed)
             self._is_finished = last_move is None
@@ -184,6 +193,41 @@ class Rollout:
             return self._make(last_move) if last_move else ""
         except PlatformUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
             return str(error)
+
+    def _last_move(self, observed: Observed) -> NextMove | None:
+        """Return the next move when no step is left. Trouble that this run has not caused gets only a short wait."""
+        move = moves.last_move(observed)
+        has_only_defined = {step.kind for step in self._begun} == {StepKind.DEFINE}
+        is_foreign = has_only_defined or moves.is_held_by_alarm(observed)
+        if isinstance(move, Await) and is_foreign and self._has_waited_for("health"):
+            return moves.clear_intent(observed)
+        return move
+
+    def _has_waited_for(self, subject: str) -> bool:
+        """Tell whether `PASSING_SECONDS` have gone by since this was first asked about `subject`."""
+        now = self._timer.monotonic()
+        return now - self._waiting_since.setdefault(subject, now) >= PASSING_SECONDS
+
+    def _check_transient(self, observed: Observed, step: Step, move: NextMove) -> str:
+        """Before members go out of service, make sure that only the named queues lose messages. Return why to wait.
+
+        Consumers get a short time to empty any others. Then it raises OperationRefused, unless `--yes` was given.
+        """
+        seats = transient.stopped_by(observed, [step])
+        drains = [moves.drain(seat) for seat in seats]
+        # A refusal after the drain would leave the member out of service.
+        begins_stop = move in drains or (isinstance(move, Deploy) and not any(drain in self._done for drain in drains))
+        if self._yes or not begins_stop:
+            return ""
+        losses = transient.needing_consent(observed, self._observer.transient_losses(seats))
+        unforeseen = transient.unforeseen(self._plan.transient, losses)
+        if unforeseen and self._has_waited_for("consumers"):
+            lines = [
+                f"{', '.join(step.names)}: not restarted, as this was not in the plan.",
+                *transient.lines(unforeseen),
+            ]
+            raise OperationRefused("\n".join([*lines, f"Type again, and agree or add --yes: {self._command}"]))
+        return f"{', '.join(step.names)}: transient messages are waiting for their consumers" if unforeseen else ""
 
     def _check_discards(self, observed: Observed) -> str:
         """Make sure that only the queues that were named lose messages. Return why that has to wait, or "".
@@ -272,6 +316,7 @@ class Rollout:
         if move in self._done:  # a repeated move is no progress, so the deadline keeps running
             return "the last action has not taken effect yet"
         self._done.append(move)
+        self._waiting_since.clear()
         return ""
 
     def _deploy(self, names: tuple[str, ...]) -> None:

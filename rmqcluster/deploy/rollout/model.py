@@ -63,6 +63,7 @@ class Seat:
     applications: tuple[str, ...] = ()  # like `definitions`, for the applications' accounts
     has_data_to_copy: bool = False  # its restart brings its data to another directory or host
     changes_host: bool = False
+    only_renews_certificates: bool = False  # new certificates are all of its `differences`
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,6 +303,16 @@ class Step:
 
 
 @dataclass(frozen=True, slots=True)
+class TransientLoss:
+    """The transient messages that a queue loses when its member stops, or that a member could not count."""
+
+    member: str
+    vhost: str = ""
+    queue: str = ""
+    messages: int | None = None  # None if the member did not answer; it then names no queue either
+
+
+@dataclass(frozen=True, slots=True)
 class RolloutPlan:
     """What a change would do, as it is shown to the operator. Nothing is done while there are `refusals`."""
 
@@ -313,6 +324,7 @@ class RolloutPlan:
     warnings: tuple[str, ...] = ()
     definitions: DefinitionsPlan | None = None
     not_compared: str = ""  # why it is unknown whether the definitions differ
+    transient: tuple[TransientLoss, ...] = ()  # the losses that need consent
 
     def as_json(self) -> dict[str, object]:
         """Return the plan as `--json` prints it. A refused plan has no `steps`, `effects` or `afterwards` there."""

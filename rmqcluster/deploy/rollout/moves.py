@@ -129,6 +129,17 @@ def last_move(o: Observed) -> NextMove | None:
     """
     if o.survey.unsettled or not all(seat.runs for seat in o.deployment.seats if seat.deployed):
         return _failing(o) or Await(_progress(o.deployment.seats) or o.survey.unsettled)
+    return clear_intent(o)
+
+
+def is_held_by_alarm(o: Observed) -> bool:
+    """Tell whether all members are in place while one has an alarm. No wait of a rollout would end that."""
+    are_ready = all(seat.runs and o.survey.member(seat.node).ready for seat in o.deployment.seats if seat.deployed)
+    return bool(o.survey.alarms) and are_ready and o.survey.provisioned is not False
+
+
+def clear_intent(o: Observed) -> Remember | None:
+    """Return the move that clears the restarts and the members underway from the intent, or None if there are none."""
     remaining_intent = replace(o.deployment.intent, restart={}, underway={})
     return None if o.deployment.intent == remaining_intent else Remember(remaining_intent)
 

@@ -284,7 +284,7 @@ def _effects(planned_steps: Sequence[Step], single_copies: str) -> Iterator[str]
     kinds = {step.kind for step in planned_steps}
     drains = any(step.kind is StepKind.RESTART and step.consent is not Consent.OUTAGE for step in planned_steps)
     if StepKind.FULL_STOP in kinds:
-        yield "No client is served until the members are back. Confirmed messages stay."
+        yield "No client is served until the members are back. Persistent messages stay."
     elif any(step.consent is Consent.OUTAGE for step in planned_steps):
         yield "No client is served while a member restarts: the cluster has too few members for a majority without it."
     elif StepKind.RESTART in kinds:

@@ -4,7 +4,7 @@ It changes nothing, apart from the note about the rollout's progress that `statu
 possible member, and the *intent* is what the platform stores about an unfinished change.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
@@ -20,11 +20,13 @@ from rmqcluster.deploy.rollout.model import (
     Observed,
     Platform,
     RolloutPlan,
+    Seat,
     StepKind,
+    TransientLoss,
 )
 from rmqcluster.deploy.rollout.results import document, last_words
 from rmqcluster.deploy.rollout.survey import Survey
-from rmqcluster.errors import CommandFailed, ExitCode, PlatformUnavailable
+from rmqcluster.errors import CommandFailed, ExitCode, PlatformUnavailable, RmqclusterError
 
 ANSWER_SECONDS = 90.0
 OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  {}"
@@ -110,7 +112,8 @@ class Observer:
         """Return the plan for a restart of all members, without ordering one. Raises PlatformUnavailable."""
         observed = self.observe()
         deployment = replace(observed.deployment, intent=restart_intent(observed.deployment))
-        return planner.plan(replace(observed, deployment=deployment))
+        observed = replace(observed, deployment=deployment)
+        return self._with_losses(observed, planner.plan(observed))
 
     def plan(self) -> RolloutPlan:
         """Observe the cluster and return the plan, including the refusals for which it has to be asked further.
@@ -132,12 +135,31 @@ class Observer:
             refusals = plugins.refusals(observed, in_use)
             warnings = plugins.warnings(observed, in_use)
             plan = replace(plan, refusals=(*plan.refusals, *refusals), warnings=(*plan.warnings, *warnings))
-        for seat in observed.deployment.seats:
-            if seat.changes_host and not planner.is_down(observed, seat):
-                answer = document(self._platform.invoke(("survey", f"--transient={seat.node}"), ANSWER_SECONDS))
-                plan = transient.with_losses(plan, seat.name, answer.get("transient"))
+        plan = self._with_losses(observed, plan)
         leaving_nodes = [seat.node for seat in planner.leavers(observed) if seat.deployed]
         return replace(plan, refusals=(*plan.refusals, *(self.retire_refusals(leaving_nodes) if leaving_nodes else ())))
+
+    def transient_losses(self, seats: Iterable[Seat]) -> list[TransientLoss]:
+        """Count the transient messages that these members would lose by stopping now."""
+        losses = []
+        for seat in seats:
+            try:
+                answer = document(self._platform.invoke(("survey", f"--transient={seat.node}"), ANSWER_SECONDS))
+            except RmqclusterError:
+                answer = {}
+            losses += transient.losses_of(seat.name, answer.get("transient"))
+        return losses
+
+    def stop_losses(self) -> list[str]:
+        """Return a line for each queue that would lose transient messages if all members stopped now."""
+        observed = Observed(self._platform.observe(), self.survey())
+        running = [seat for seat in observed.deployment.seats if seat.deployed and not planner.is_down(observed, seat)]
+        return transient.lines(self.transient_losses(running))
+
+    def _with_losses(self, observed: Observed, plan: RolloutPlan) -> RolloutPlan:
+        """Add the transient messages that the plan's restarts would lose."""
+        seats = [] if plan.refusals else transient.stopped_by(observed, plan.steps)
+        return transient.with_losses(observed, plan, self.transient_losses(seats))
 
     def _cookie_refusals(self, observed: Observed) -> tuple[str, ...]:
         """Return why the cookie cannot be switched. A switch that has already begun is never refused."""

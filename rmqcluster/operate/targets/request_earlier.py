@@ -74,6 +74,8 @@ def ask(container: _Container, request: Request, operator: Operator) -> Answer:
     if isinstance(request, MigrationRequest):
         return _migration(container, request, operator)
     if isinstance(request, PurgeRequest):
+        if request.queues or request.vhost is not None:
+            raise ConfigurationError(f"the stack runs an rmqcluster that can only purge every queue. Type:  {BUILD_UP}")
         return _purge_plan(container) if request.only_plan else _purge(container)
     return _framed(container, request, operator)
 

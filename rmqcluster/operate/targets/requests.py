@@ -8,7 +8,7 @@ The first frame (see `framing.py`) that the container reads is the request's `en
 field needs no new VERSION, because a release refuses whatever it does not know.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any
 
@@ -43,6 +43,8 @@ class PurgeRequest:
     """A request to purge the queues, or only to plan that. The answer is that of `purge.summary`."""
 
     only_plan: bool = False
+    queues: Sequence[str] = ()  # their names; none for all
+    vhost: str | None = None  # None for every virtual host
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,10 +74,10 @@ def _migration(session: Session, request: MigrationRequest, operator: Operator) 
 def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answer:
     admin = administrator(session)
     if request.only_plan:
-        return purge.summary(purge.plan(admin))
+        return purge.summary(purge.plan(admin, request.queues, request.vhost))
     entries = []
     try:
-        for entry in purge.purge(admin):
+        for entry in purge.purge(admin, request.queues, request.vhost):
             entries.append(entry)
             operator.progress(0)  # In a stack, this raises after a Ctrl-C, which spares the remaining queues.
     except BrokerUnavailable as error:

@@ -61,6 +61,7 @@ class World:
         self.services, self.wanted_services = {"redis": 1}, {"redis": 1}
         self.pending, self.is_spread = set(pending), True
         self.classic = {}  # queue -> member
+        self.transient = {}  # member -> its answer to `survey --transient`, or None if it gives none
         self.stored, self.note = "", ""
         self.as_deployed = False
         self.random, self.now = random.Random(seed), 0.0
@@ -214,6 +215,9 @@ class World:
 
     def invoke(self, arguments, seconds):
         command, names = arguments[0], [one.partition("@")[2] for one in arguments if one.startswith("rabbit@")]
+        if arguments[-1].startswith("--transient="):
+            queues = self.transient.get(arguments[-1].partition("@")[2], [])
+            return Completed(69) if queues is None else Completed(0, json.dumps({"transient": queues}).encode())
         if command == "survey":
             self.note = "" if "--end-note" in arguments else arguments[2] if "--note" in arguments else self.note
             return Completed(0, json.dumps(self._survey(), default=_fields).encode())

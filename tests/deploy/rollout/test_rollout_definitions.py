@@ -6,9 +6,9 @@ from dataclasses import asdict, replace
 import pytest
 
 from rmqcluster.base.process.programs import Completed
-from rmqcluster.cli.rollout import PlanOptions, show
+from rmqcluster.cli.rollout import PlanOptions, report_drift, show
 from rmqcluster.deploy.rollout.definitions import arguments, from_json, with_correction
-from rmqcluster.deploy.rollout.loop import Rollout, Timer
+from rmqcluster.deploy.rollout.loop import PASSING_SECONDS, NotReplicated, Rollout, Timer
 from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan
 from rmqcluster.deploy.rollout.text import plan_text
 from rmqcluster.errors import CommandFailed, ExitCode, OperationRefused
@@ -139,3 +139,52 @@ def test_an_earlier_release_cannot_vouch_for_a_policy(section, name, consent):
 
     assert step.consent is consent
     assert "--no-discards" not in arguments(from_json(document))
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_up_fails_while_drift_remains(is_late, capsys):
+    world = DefiningWorld(*[BUSY] * is_late, compared(is_due=False, can_correct=True))
+
+    outcome = Rollout(world, world.plan(), "up", print, Timer(sleep=lambda _: None)).run()
+
+    assert report_drift(outcome, PlanOptions(offers_correction=True)) == ExitCode.DEGRADED
+    assert "up --yes" in capsys.readouterr().err
+    assert report_drift(outcome, PlanOptions()) == ExitCode.OK  # `scale` and `rotate` do not look after drift
+
+
+def test_corrected_drift_is_no_failure():
+    world = DefiningWorld(compared(is_due=False, can_correct=True))
+
+    outcome = Rollout(world, with_correction(world.plan()), "up", print, Timer(sleep=lambda _: None)).run()
+
+    assert (world.actions, report_drift(outcome, PlanOptions(offers_correction=True))) == (["define"], ExitCode.OK)
+
+
+class TroubledWorld(DefiningWorld):
+    alarms = ()
+
+    def _survey(self):
+        survey = super()._survey()
+        return replace(survey, unsettled=survey.unsettled or "trouble", alarms=self.alarms)
+
+
+def test_an_edit_of_the_definitions_does_not_wait_out_other_trouble():
+    world = TroubledWorld(compared())
+
+    world.up()
+
+    assert world.actions == ["define"]
+    assert world.now < 2 * PASSING_SECONDS
+
+
+def test_restarts_do_not_wait_out_an_alarm_but_any_other_trouble():
+    world = TroubledWorld(compared(is_due=False), compared(is_due=False))
+    world.edit(config="b")
+    with pytest.raises(NotReplicated, match="trouble"):
+        world.up()
+
+    world.alarms = ("disk rabbit@m1",)
+    world.edit(config="c")
+    world.up()
+
+    assert (len(world.restarted), world.stored) == (6, "")

@@ -44,6 +44,7 @@ def deployed(server: EngineServer) -> EngineServer:
     server.answers |= {
         "GET /services": (200, services),
         "GET /containers/json": (200, [{"Id": HERE}]),
+        f"GET /containers/{HERE}/json": (200, {"State": {"Running": True}, "Image": "sha256:1"}),
         f"POST /containers/{HERE}/exec": (201, {"Id": "x1"}),
         "GET /exec/x1/json": (200, {"Running": False, "ExitCode": 0}),
         "GET /images/rmqcluster:latest/json": (200, {"Id": "sha256:1", "RepoDigests": []}),

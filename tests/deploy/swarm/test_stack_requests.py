@@ -42,7 +42,7 @@ def earlier_release(place, version, **scripts):
     [
         ({"version": 2, "fields": None}, "version 2 of the requests"),
         ({"kind": "later"}, "the request later"),
-        ({"fields": {"vhost": "only this"}}, "vhost in the request purge"),
+        ({"fields": {"older_than": 60}}, "older_than in the request purge"),
     ],
 )
 def test_what_only_a_later_release_knows_is_refused(tmp_path, monkeypatch, change, unknown):
@@ -81,6 +81,8 @@ def test_the_scripts_of_the_first_releases_still_answer(tmp_path):
     assert member.ask(ContentsRequest(), NO_OPERATOR) == {"text": "QUEUE"}
     with pytest.raises(ConfigurationError, match="cannot plan a purge"):
         member.ask(PurgeRequest(only_plan=True), NO_OPERATOR)
+    with pytest.raises(ConfigurationError, match="can only purge every queue"):
+        member.ask(PurgeRequest(queues=("a",)), NO_OPERATOR)
 
 
 def test_a_script_that_finds_no_broker_is_no_result(tmp_path):

@@ -147,6 +147,17 @@ def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
     return tuple(sorted({_OF_TLS.get(key, key.upper()) for key in changed if key not in PUBLIC_SECRETS}))
 
 
+def only_renews_certificates(prepared: Prepared, service: Service) -> bool:
+    """Tell whether the service differs only in the content of its certificates and their keys."""
+    label = service.labels.get(stack_file.RENDERED_LABEL)
+    described = stack_file.described(prepared.largest, service.name)
+    raw_changes = stack_file.differences(described, label, prepared.secret_values)
+    return bool(raw_changes) and all(
+        key.startswith(("names.tls_", f"{TLS_STAGE}-", _PUBLIC)) and NOT_SET not in sides
+        for key, *sides in raw_changes or ()
+    )
+
+
 def _without_tls_details(changed: Sequence[ServiceChange]) -> Sequence[ServiceChange]:
     """Drop the changes that merely follow from a change of the TLS stage or of the public certificate.
 

@@ -375,6 +375,8 @@ class SwarmPlatform:
             deployed=True,
             has_data_to_copy=changes_host,
             changes_host=changes_host,
+            only_renews_certificates=self._prepared is not None
+            and changes.only_renews_certificates(self._prepared, service),
             runs=newest is not None and newest.runs,
             revision=hashlib.sha256(repr((service.template, service.constraints)).encode()).hexdigest()[:12],
             instance=newest.id if newest else "",

@@ -45,9 +45,11 @@ def test_only_members_get_it_and_a_renewal_asks_nothing(stack, public):
     assert first_key in stack.swarm.known_secrets
 
     public.issue(NAME)
+    stack.swarm.transient = [{"vhost": "/fog", "queue": "cache", "messages": 3}]
     code, plan, errors = stack.run("up")
     assert code == 0, errors
     assert "public certificate: replaced" in plan
+    assert "/fog cache loses its transient messages" in plan
     renewed = stack.descriptions()
     assert all(renewed[name]["names"]["tls_public_key"] != added[name]["names"]["tls_public_key"] for name in BROKERS)
     assert first_key not in stack.swarm.known_secrets
@@ -55,6 +57,12 @@ def test_only_members_get_it_and_a_renewal_asks_nothing(stack, public):
     plan = stack.up(**dict.fromkeys(public.variables, ""))
     assert f"clients of {NAME} will no longer get a public certificate" in plan
     assert stack.descriptions() == before
+
+
+def test_adding_it_is_no_renewal_and_asks_about_transient_messages(stack, public):
+    stack.swarm.transient = [{"vhost": "/fog", "queue": "cache", "messages": 3}]
+
+    assert "[discards messages]" in stack.up(**public.variables)
 
 
 def test_the_plan_names_clients_that_have_to_trust_another_ca(stack, public):

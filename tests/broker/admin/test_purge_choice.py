@@ -1,0 +1,31 @@
+"""Which queues a purge takes."""
+
+import pytest
+
+from rmqcluster.broker.admin.purge import chosen
+from rmqcluster.errors import WrongArgument
+
+QUEUES = [{"vhost": vhost, "name": name} for vhost, name in ["Aa", "Ab", "Bb", "Bc"]]
+
+
+@pytest.mark.parametrize(
+    ("names", "vhost", "taken"),
+    [((), None, "Aa Ab Bb Bc"), (("a", "c"), None, "Aa Bc"), (("b",), "B", "Bb"), ((), "A", "Aa Ab")],
+)
+def test_only_the_named_queues_are_taken(names, vhost, taken):
+    assert [queue["vhost"] + queue["name"] for queue in chosen(QUEUES, names, vhost)] == taken.split()
+
+
+@pytest.mark.parametrize(
+    ("names", "vhost", "words"),
+    [
+        (("a", "typo"), None, "no queue typo"),
+        (("",), None, "no queue"),
+        (("b",), None, "A, B each have a queue b.*--vhost"),
+        (("c",), "A", "no queue c in the virtual host A"),
+        ((), "", "no queue in the virtual host"),
+    ],
+)
+def test_a_doubtful_choice_purges_nothing(names, vhost, words):
+    with pytest.raises(WrongArgument, match=words):
+        chosen(QUEUES, names, vhost)
