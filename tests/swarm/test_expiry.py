@@ -24,9 +24,9 @@ AMQPS_PORTS = (5671, 5670, 5669)
 DELIVERED = "a test message was confirmed and delivered"
 WITH_SHORT_LIFE = """
 import datetime, runpy
-from rmqcluster.deploy.pki import issuing, local
+from rmqcluster.deploy.pki import issuing, pem
 issuing.{constant} = datetime.timedelta(seconds={seconds})
-local.RENEW_WITHIN = datetime.timedelta(0)
+pem.RENEW_WITHIN = datetime.timedelta(0)
 runpy.run_module("rmqcluster", run_name="__main__")
 """
 

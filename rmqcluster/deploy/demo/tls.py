@@ -73,7 +73,7 @@ def use(demo: DemoState, mode: TlsMode, *, renew: bool = False) -> TlsUse:
 
 
 def needs_renewal(demo: DemoState) -> bool:
-    """Tell whether the demo's certificates expire soon, or they or their CA have expired."""
+    """Tell whether the demo's certificates end too soon, or they or their CA have expired."""
     certificate_seconds, ca_seconds = _seconds_left(demo)
     return certificate_seconds < RENEW_WITHIN.total_seconds() or ca_seconds < 0
 
@@ -116,7 +116,7 @@ def differences(before: TlsUse, after: TlsUse) -> list[str]:
 def certificates(directory: Path, *, renew: bool = False) -> dict[str, PemFiles]:
     """Return the files of the demo's certificates by name.
 
-    A certificate is issued if it is missing or expires soon, or if `renew` is set.
+    A certificate is issued if it is missing or ends too soon, or if `renew` is set.
     """
     # Import this late, because a member's image imports this module and does not have `cryptography`.
     from rmqcluster.deploy.pki import local

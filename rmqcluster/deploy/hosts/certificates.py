@@ -15,7 +15,7 @@ from rmqcluster.deploy.hosts.facts import HostFacts, digest
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.project import HostsProject, host_of
 from rmqcluster.deploy.pki import provided
-from rmqcluster.deploy.pki.model import AuthorityStage, Leaf
+from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, extension_notice
 from rmqcluster.errors import ConfigurationError
 
 DIRECTORY = "tls"
@@ -62,7 +62,7 @@ def issue(fleet: HostFleet, mode: TlsMode, *, renew: bool = False) -> IssuedCert
     trusting = [facts for facts in fleet.started.values() if layout.CA in facts.files]
     if project.has_own_certificates or (mode is TlsMode.OFF and not trusting):
         return IssuedCertificates()
-    from rmqcluster.deploy.pki import local
+    from rmqcluster.deploy.pki import contents, local
 
     # The files of a host that were edited there say nothing about the directory.
     peers = [
@@ -75,6 +75,10 @@ def issue(fleet: HostFleet, mode: TlsMode, *, renew: bool = False) -> IssuedCert
     issued = _provided(fleet) if project.provides_certificate else _generated(fleet, renew=renew)
     if not all(map(issued.fit, peers)):
         raise _distrust(project)
+    if not project.provides_certificate and any(
+        contents.ends_too_soon(facts.files[layout.CERTIFICATE]) for facts in peers
+    ):
+        issued = replace(issued, warnings=(extension_notice(ca_file(project)),))
     return issued if mode is TlsMode.OFF else _with_public(issued, project, trusting)
 
 
@@ -137,7 +141,7 @@ def _with_public(issued: IssuedCertificates, project: HostsProject, with_tls: li
     own_names = [name for facts in with_tls for name in contents.dns_names(issued.members[facts.name])]
     warnings = provided.public_name_warnings(old_names, public.names if public else (), own_names, ca_file(project))
     content = contents.with_key(public.cert, public.key) if public else b""
-    return replace(issued, public=content, warnings=tuple(warnings))
+    return replace(issued, public=content, warnings=(*issued.warnings, *warnings))
 
 
 def _distrust(project: HostsProject) -> ConfigurationError:

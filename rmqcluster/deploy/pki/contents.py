@@ -27,6 +27,11 @@ def is_trusted(chain: bytes, bundle: bytes) -> bool:
     return bool(presented) and presented[0] not in unverified
 
 
+def ends_too_soon(chain: bytes) -> bool:
+    """Tell whether the first certificate could expire while the cluster lives."""
+    return any(pem.ends_too_soon(certificate) for certificate in _certificates(chain)[:1])
+
+
 def fingerprint(chain: bytes) -> str:
     return pem.chain_fingerprint(_certificates(chain))
 

@@ -7,6 +7,7 @@ reader sees half a change. The functions that write raise ConfigurationError if 
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -16,9 +17,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from rmqcluster.base.atomic import locked, sync_directory, write_file
 from rmqcluster.base.commands import Command
-from rmqcluster.deploy.pki import issuing, pem
+from rmqcluster.deploy.pki import contents, issuing, pem
 from rmqcluster.deploy.pki.issuing import KeyPair
-from rmqcluster.deploy.pki.model import RENEW_WITHIN, AuthorityStage, Leaf, PemFiles
+from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
 from rmqcluster.errors import Busy, ConfigurationError
 
 BUNDLE = "ca.pem"  # the certificates of all CAs that clients have to trust; it holds no secret
@@ -38,15 +39,19 @@ def ensure(
 ) -> dict[str, PemFiles]:
     """Create or update the CA bundle and the certificate of each leaf, and return each leaf's files by its name.
 
-    A directory without a CA or a bundle gets a new CA, and so does one whose CA has expired. An existing certificate is
-    kept, unless it is unreadable, does not match its key, lacks a host, expires soon, was issued by another CA, or
-    `renew` is set. `also_trusted` is a file with further CAs for the bundle.
+    A directory without a CA or a bundle gets a new CA, and so does one whose CA has expired. A CA that ends too soon is
+    extended. An existing certificate is kept, unless it is unreadable, does not match its key, lacks a host, ends too
+    soon, was issued by another CA, or `renew` is set. Only `renew` drops a name that the leaf no longer asks for.
+    `also_trusted` is a file with further CAs for the bundle.
     """
     other_authorities = pem.authorities(also_trusted) if also_trusted else []
     with _locked(directory):
         authority = _authority(directory)
         if _has_expired(authority.certificate):
             authority = _replace_expired(directory, authority)
+        if pem.ends_too_soon(authority.certificate):
+            authority = issuing.extended(authority)
+            write_file(directory / CURRENT, authority.as_pem())
         own_authority_files = [directory / name for name in (CURRENT, NEXT, PREVIOUS) if (directory / name).exists()]
         trusted = [*other_authorities, *(pem.certificates(path)[0] for path in own_authority_files)]
         bundle = b"".join(sorted({certificate.public_bytes(Encoding.PEM) for certificate in trusted}))
@@ -56,9 +61,20 @@ def ensure(
         for leaf in leaves:
             path = directory / f"{leaf.name}.pem"
             if renew or not _can_be_kept(path, leaf, authority):
-                write_file(path, issuing.new_leaf(leaf, authority).as_pem())
+                spare_hosts = (
+                    leaf.spare_hosts if renew else (*leaf.spare_hosts, *sorted(names_of(directory, leaf.name)))
+                )
+                write_file(path, issuing.new_leaf(replace(leaf, spare_hosts=spare_hosts), authority).as_pem())
             files_by_leaf[leaf.name] = PemFiles(directory / BUNDLE, path, path)
         return files_by_leaf
+
+
+def names_of(directory: Path, leaf_name: str) -> set[str]:
+    """Return the names and addresses in a leaf's present certificate, or none if that cannot be read."""
+    try:
+        return contents.alternative_names((directory / f"{leaf_name}.pem").read_bytes())
+    except OSError:
+        return set()
 
 
 def stage(directory: Path) -> AuthorityStage:
@@ -138,7 +154,7 @@ def _replace_expired(directory: Path, expired: KeyPair) -> KeyPair:
 def _can_be_kept(path: Path, leaf: Leaf, authority: KeyPair) -> bool:
     """Tell whether the certificate in the file can be kept.
 
-    It has to come from this CA, match its key, cover the leaf's hosts, and not expire soon.
+    It has to come from this CA, match its key, cover the leaf's hosts, and not end too soon.
     """
     try:
         certificate = pem.certificates(path)[0]
@@ -149,8 +165,8 @@ def _can_be_kept(path: Path, leaf: Leaf, authority: KeyPair) -> bool:
     return (
         pem.is_issuer(authority.certificate, of=certificate)
         and key.public_key() == certificate.public_key()
-        and set(issuing.alternative_names(leaf)) <= set(names)
-        and certificate.not_valid_after_utc - datetime.now(UTC) > RENEW_WITHIN
+        and set(issuing.alternative_names(leaf.hosts)) <= set(names)
+        and not pem.ends_too_soon(certificate)
     )
 
 

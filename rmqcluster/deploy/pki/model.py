@@ -5,7 +5,17 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from pathlib import Path
 
-RENEW_WITHIN = timedelta(days=30)  # a generated certificate is renewed once it has less than this left
+# A generated certificate or CA is renewed once it has less than this left. Only `up` can do that, and nobody may run it
+# for years, so this is longer than a cluster lives.
+RENEW_WITHIN = timedelta(days=20 * 365)
+
+
+def extension_notice(bundle: Path | str) -> str:
+    """Say what clients have to do after the CA in this file was extended."""
+    return (
+        "The certificates get a life of 100 years, from the same CA. Clients keep working, but their copy of it ends "
+        f"ten years after it was made. Before then, give them the new {bundle}"
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +29,7 @@ class Leaf:
     name: str
     hosts: tuple[str, ...]  # names and IP addresses
     is_client: bool = False
+    spare_hosts: tuple[str, ...] = ()  # a new certificate names these too, but none is replaced for them
 
 
 @dataclass(frozen=True, slots=True)

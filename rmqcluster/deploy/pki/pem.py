@@ -7,6 +7,7 @@ import codecs
 import hashlib
 import re
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 
 from cryptography import x509
@@ -15,6 +16,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes, PublicKeyTypes
 
 from rmqcluster.base.config.files import read_bytes
+from rmqcluster.deploy.pki.model import RENEW_WITHIN
 from rmqcluster.errors import ConfigurationError
 
 _KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
@@ -72,6 +74,11 @@ def is_issuer(issuer: x509.Certificate, of: x509.Certificate) -> bool:
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
         return False
     return True
+
+
+def ends_too_soon(certificate: x509.Certificate) -> bool:
+    """Tell whether the certificate could expire while the cluster lives."""
+    return certificate.not_valid_after_utc - datetime.now(UTC) <= RENEW_WITHIN
 
 
 def public_bytes(key: PublicKeyTypes) -> bytes:

@@ -105,12 +105,12 @@ def test_days_left_follow_the_files_and_ignore_unrelated_cas(member, tmp_path, m
         watch.step()
         return watch.state
 
-    assert seen() == TlsState("only", 729, 3649, expiring=(), expired=())
-    now[0] += 800 * DAY
-    assert seen() == TlsState("only", 0, 2849, expiring=("certificate",), expired=("certificate",))
-    monkeypatch.setattr(issuing, "LEAF_LIFE", timedelta(days=36500))  # its year takes four digits
+    assert seen() == TlsState("only", 36499, 72999, expiring=(), expired=())
+    now[0] += 40_000 * DAY
+    assert seen() == TlsState("only", 0, 32999, expiring=("certificate",), expired=("certificate",))
+    monkeypatch.setattr(issuing, "LEAF_LIFE", timedelta(days=40_700))
     issued(tmp_path / "pki")
-    assert seen().certificate_days in (35699, 35700)
+    assert seen().certificate_days in (699, 700)
     member.tls.cert.write_text("-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n")
     assert seen() == TlsState("only", None, None)
 

@@ -13,6 +13,7 @@ from rmqcluster.deploy.rollout import renewal
 from rmqcluster.errors import ConfigurationError
 from tests.deploy.hosts.mock_hosts import REDIS, THREE
 from tests.support.public_ca import PublicCa
+from tests.support.short_lived import short_lived_certificates
 
 pytestmark = pytest.mark.ci
 
@@ -116,6 +117,20 @@ def test_after_an_expiry_redis_is_renewed_first(fresh, monkeypatch, mode, life, 
         fresh.deploy(REDIS, *THREE)
 
     assert fresh.steps() == [f"deploy {REDIS}", *steps]
+
+
+def test_short_lived_certificates_are_replaced_one_member_at_a_time(fresh):
+    fresh.set(TLS="1")
+    with short_lived_certificates():
+        fresh.roll_out()
+
+    assert fresh.steps() == [f"deploy {REDIS}", *RESTARTS]
+    assert "give them the new" in certificates.issue(fresh.fleet, fresh.fleet.project.tls).warnings[0]
+    fresh.roll_out()
+
+    assert fresh.steps() == []
+    assert not any(contents.ends_too_soon(installed(fresh, name)) for name in (layout.CA, layout.CERTIFICATE))
+    assert certificates.issue(fresh.fleet, fresh.fleet.project.tls).warnings == ()
 
 
 def test_a_renewal_replaces_the_files_of_running_members(secured, monkeypatch):

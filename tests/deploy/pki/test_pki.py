@@ -3,13 +3,13 @@
 import stat
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from rmqcluster.deploy.pki import issuing, local, pem
 from rmqcluster.deploy.pki.checks import check
-from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
+from rmqcluster.deploy.pki.model import RENEW_WITHIN, AuthorityStage, Leaf, PemFiles
 from rmqcluster.errors import ConfigurationError
 from tests.support.certificates import Authority, run
 
@@ -47,7 +47,7 @@ def test_commands_at_once_make_one_ca(tmp_path):
 @pytest.mark.parametrize("why", ["asked", "a new host", "expires soon", "damaged"])
 def test_a_leaf_is_renewed_by_the_same_ca(tmp_path, monkeypatch, why):
     with monkeypatch.context() as patch:
-        patch.setattr(issuing, "LEAF_LIFE", timedelta(days=29 if why == "expires soon" else 31))
+        patch.setattr(issuing, "LEAF_LIFE", RENEW_WITHIN + timedelta(days=-1 if why == "expires soon" else 1))
         files = made(tmp_path, REDIS)
     if why == "damaged":
         files.cert.write_bytes(files.cert.read_bytes()[:-100])
@@ -97,11 +97,15 @@ def test_missing_names_are_listed(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("name", "hours", "words"),
-    [("LEAF_LIFE", -1, "member.pem expired"), ("AUTHORITY_LIFE", -1, "ca.pem expired"), ("CLOCK_SKEW", -1, "before")],
+    ("name", "value", "words"),
+    [
+        ("LEAF_LIFE", timedelta(hours=-1), "member.pem expired"),
+        ("AUTHORITY_LIFE", timedelta(hours=-1), "ca.pem expired"),
+        ("VALID_FROM", datetime(2099, 1, 1, tzinfo=UTC), "before"),
+    ],
 )
-def test_dates(tmp_path, monkeypatch, name, hours, words):
-    monkeypatch.setattr(issuing, name, timedelta(hours=hours))
+def test_dates(tmp_path, monkeypatch, name, value, words):
+    monkeypatch.setattr(issuing, name, value)
 
     with pytest.raises(ConfigurationError, match=words):
         check(made(tmp_path), MEMBER)

@@ -39,7 +39,9 @@ _TLS_KEYS = re.compile(
 _TLS_LISTS = ("command", "entrypoint", "secrets", "healthcheck.test")
 _TLS_ITEMS = re.compile("tls|_file=|--port")
 # The names by which `rotate` knows the secrets of TLS.
-_OF_TLS = {"tls_ca": AUTHORITY, "tls_broker_cert": CERTIFICATES, "tls_broker_key": CERTIFICATES}
+_OF_TLS = {"tls_ca": AUTHORITY} | {
+    f"tls_{owner}_{part}": CERTIFICATES for owner in ("broker", *MEMBERS) for part in ("cert", "key")
+}
 _PLACEMENT = "deploy.placement.constraints"
 PROXY_RESTARTS = "its clients are disconnected, on one host after the other, and have to reconnect"
 PROXY_REMOVED = "its clients are disconnected, and cannot reconnect until they are given the members' addresses"

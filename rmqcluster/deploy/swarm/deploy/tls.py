@@ -13,19 +13,21 @@ when they need it, because the members' image has no `cryptography`.
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from ipaddress import ip_address
 from pathlib import Path
 
-from rmqcluster.base.commands import DOWN_UP, UP
+from rmqcluster.base.commands import DOWN_UP, UP, Command
 from rmqcluster.base.config import parse
 from rmqcluster.deploy.pki import provided
 from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
 from rmqcluster.deploy.pki.provided import ProvidedFiles, authority_change_steps
 from rmqcluster.deploy.rollout.tls import TlsStage
+from rmqcluster.deploy.swarm.compose.stack_file import role
 from rmqcluster.deploy.swarm.deploy import public_certificate
 from rmqcluster.deploy.swarm.deploy.public_certificate import pem_file
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.deploy.swarm.facts import BROKER_ROLE, MEMBERS, POSTGRES_ROLE, REDIS_ROLE, Node, Service
-from rmqcluster.deploy.swarm.project import proxy_wiring, tls_stages
+from rmqcluster.deploy.swarm.facts import BROKER_ROLE, MEMBERS, POSTGRES_ROLE, PROXY, REDIS_ROLE, Node, Service
+from rmqcluster.deploy.swarm.project import preflight, proxy_wiring, tls_stages
 from rmqcluster.deploy.swarm.project.tls_stages import GENERATED, GIVEN, ORIGIN, TlsSetup
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.wiring import given
@@ -72,7 +74,7 @@ def settled(project: Project, engine: Engine) -> Project:
         trust = {leaf.name: check(files[leaf.name], leaf) for leaf in _leaves(project, ())}
     setup = TlsSetup(stage, project.wanted_tls, files, trust, origin, public_certificate.wanted(project, services))
     _refuse_other_certificates(project, setup, services)
-    return replace(project, tls=setup)
+    return replace(project, tls=_with_later_hosts(project, setup, engine.nodes()) if origin == GENERATED else setup)
 
 
 def renew(project: Project, engine: Engine) -> None:
@@ -103,6 +105,11 @@ def warnings(project: Project, services: Mapping[str, Service]) -> Iterator[str]
     if project.tls is None:
         return
     yield from public_certificate.warnings(project.tls, services)
+    if project.tls.unnamed_hosts and project.has_proxy and project.render()["services"][PROXY]["ports"]:
+        yield (
+            f"clients cannot verify the proxy at {', '.join(project.tls.unnamed_hosts)}, because the certificates are "
+            f"older than that host. To add it, which restarts all servers in turn:  {Command('rotate certificates')}"
+        )
     if variables.get(CA) and not variables.get(CERT):
         yield f"{CA} without {CERT} and {KEY}: it is trusted beside the local CA, which issues the certificates"
     # The scheme `rediss://`, with a second s, means Redis over TLS. `given` returns a variable's parsed value.
@@ -125,19 +132,57 @@ def _hosts(text: str) -> tuple[str, ...]:
         raise ValueError("host names and IP addresses, separated by commas") from None
 
 
+def _names_of(nodes: Sequence[Node]) -> tuple[str, ...]:
+    """Return the names and addresses of these hosts, spelt as in a certificate."""
+    names = (name for node in nodes for name in (node.name, node.reached_at))
+    return tuple(
+        str(ip_address(name)) if parse.is_ip_address(name) else name.lower()
+        for name in names
+        if parse.HOST.fullmatch(name) or parse.is_ip_address(name)
+    )
+
+
 def _leaves(project: Project, nodes: Sequence[Node]) -> list[Leaf]:
     """Describe the certificates that the local CA issues for the members, Redis and PostgreSQL.
 
-    The members' certificate covers a cluster of any size. All cover each of `nodes`, because a published port is on
-    whichever host runs the service.
+    The members' certificate covers a cluster of any size. A new one also covers each of `nodes`, because a published
+    port is on whichever host runs the service. But none is replaced for those, since its servers would restart.
     """
-    node_names = [name for node in nodes for name in (node.name, node.reached_at)]
-    valid_names = [name for name in node_names if parse.HOST.fullmatch(name) or parse.is_ip_address(name)]
-    external_names = (*given(project.variables, NAMES, _hosts, ()), *valid_names, "localhost", "127.0.0.1")
+    external_names = (*given(project.variables, NAMES, _hosts, ()), "localhost", "127.0.0.1")
+    member_names = (*MEMBERS, ANY_MEMBER, *_proxy_names(project), *external_names)
+    host_names = _names_of(nodes)
     return [
-        Leaf(BROKER_ROLE, (*MEMBERS, ANY_MEMBER, *_proxy_names(project), *external_names), is_client=True),
-        *(Leaf(name, (name, *external_names)) for name in (REDIS_ROLE, POSTGRES_ROLE)),
+        Leaf(BROKER_ROLE, member_names, is_client=True, spare_hosts=host_names),
+        *(Leaf(name, (name, *external_names), spare_hosts=host_names) for name in (REDIS_ROLE, POSTGRES_ROLE)),
     ]
+
+
+def _with_later_hosts(project: Project, setup: TlsSetup, nodes: Sequence[Node]) -> TlsSetup:
+    """Have a certificate issued for each server that has to publish a port on a host which its own does not name.
+
+    Such a member gets a certificate of its own, so that the others need not restart, and keeps one from then on.
+    """
+    from rmqcluster.deploy.pki import local
+
+    path = directory(project)
+    host_names = _names_of(nodes)
+    if all(local.names_of(path, name) >= set(host_names) for name in setup.files):
+        return setup
+    leaves = {leaf.name: leaf for leaf in _leaves(project, nodes)}
+    files = dict(setup.files)
+    unnamed: set[str] = set()
+    for name, service in replace(project, tls=setup).render()["services"].items():
+        if (leaf := leaves.get(role(service))) is None:
+            continue
+        owner = name if name in files else leaf.name
+        hosts = preflight.hosts_for(service, nodes) if service.get("ports") else []
+        if hosts and not any(local.names_of(path, owner) >= set(_names_of([host])) for host in hosts):
+            owner = name if leaf.name == BROKER_ROLE else leaf.name
+            own_leaf = replace(leaf, name=owner, hosts=(*leaf.hosts, *_names_of(hosts)))
+            files |= local.ensure(path, [own_leaf], also_trusted=_extra_ca(project))
+        if leaf.name == BROKER_ROLE:
+            unnamed |= set(host_names) - local.names_of(path, owner)
+    return replace(setup, files=files, unnamed_hosts=tuple(sorted(unnamed)))
 
 
 def _leaf_for_own_certificate(project: Project, services: Mapping[str, Service]) -> Leaf:
@@ -169,7 +214,7 @@ def _check_proxy_names(project: Project, files: PemFiles, leaf: Leaf) -> None:
 def _generated_files(
     project: Project, engine: Engine, services: Mapping[str, Service], *, anew: bool = False
 ) -> dict[str, PemFiles]:
-    """Have the local CA issue the certificates that are due, or all if `anew`, and return the files by role."""
+    """Have the local CA issue the certificates that are due, or all if `anew`, and return the files for `TlsSetup`."""
     from rmqcluster.deploy.pki import local
 
     path = directory(project)
@@ -182,8 +227,14 @@ def _generated_files(
     # Turning TLS off takes several stages, and the operator has removed the certificate before the last one.
     if GIVEN in origins and not project.uses_tls:
         raise ConfigurationError(f"the TLS ports stay open for one more change. Until then keep {CA}, {CERT} and {KEY}")
-    extra_ca = pem_file(project, CA) if project.variables.get(CA) else None
-    return local.ensure(path, _leaves(project, engine.nodes()), renew=anew, also_trusted=extra_ca)
+    shared, *others = _leaves(project, engine.nodes())
+    own = [replace(shared, name=member) for member in MEMBERS if local.names_of(path, member)]
+    return local.ensure(path, [shared, *others, *own], renew=anew, also_trusted=_extra_ca(project))
+
+
+def _extra_ca(project: Project) -> Path | None:
+    """Return the file of the CAs that are trusted beside the local one, if there is any."""
+    return pem_file(project, CA) if project.variables.get(CA) else None
 
 
 def _refuse_other_certificates(project: Project, setup: TlsSetup, services: Mapping[str, Service]) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from rmqcluster.base.commands import UP
-from rmqcluster.deploy.pki.model import PemFiles, PublicCertificate, Trust
+from rmqcluster.deploy.pki.model import RENEW_WITHIN, PemFiles, PublicCertificate, Trust, extension_notice
 from rmqcluster.deploy.rollout import tls
 from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, Service
@@ -34,7 +34,8 @@ CLIENTS = ("scheduler", "worker")
 class TlsSetup:
     """The TLS that the next change deploys: `stage`, which may be only a step on the way to `wanted`.
 
-    `files` and `trust` have an entry for each server's role.
+    `files` and `trust` have an entry for each server's role. `files` also has one for each member with a certificate of
+    its own. `unnamed_hosts` are the names and addresses of hosts that some member's certificate lacks.
     """
 
     stage: TlsStage
@@ -43,6 +44,7 @@ class TlsSetup:
     trust: Mapping[str, Trust]
     origin: str
     public: PublicCertificate | None = None
+    unnamed_hosts: tuple[str, ...] = ()
 
     @property
     def ca(self) -> str:
@@ -167,9 +169,16 @@ def notes(setup: TlsSetup | None, services: Mapping[str, Service]) -> Iterator[s
     if not stages or any(service.labels.get(NEEDS, needs) != needs for service in deployed):
         exception = ", unless they use a name of the public certificate" if setup.public else ""
         yield f"Clients outside the stack have to trust {setup.ca}{exception}."
+    elif setup.origin == GENERATED and any(map(_has_short_lived_certificate, deployed)):
+        yield f"{extension_notice(setup.ca)}."
     if setup.public and setup.public.fingerprint not in {service.labels.get(PUBLIC) for service in deployed}:
         names = ", ".join(setup.public.names)
         yield f"The public certificate is for {names}, and is valid until {setup.public.expires:%Y-%m-%d}."
+
+
+def _has_short_lived_certificate(service: Service) -> bool:
+    end = expiry(service)
+    return end is not None and end - datetime.now(UTC) <= RENEW_WITHIN
 
 
 def reminders(setup: TlsSetup | None) -> Iterator[str]:

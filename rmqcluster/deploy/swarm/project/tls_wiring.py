@@ -54,9 +54,10 @@ def wire(wired: Wiring, setup: TlsSetup) -> None:
         if service_role in CLIENTS:
             _client(name, service, has_postgres=POSTGRES_ROLE in own_servers)
             continue
-        files = setup.files[service_role]
-        cert = _mount(wired, service, f"tls_{service_role}_cert", str(files.cert))
-        key = _mount(wired, service, f"tls_{service_role}_key", str(files.key))
+        owner = name if name in setup.files else service_role
+        files = setup.files[owner]
+        cert = _mount(wired, service, f"tls_{owner}_cert", str(files.cert), f"tls_{service_role}_cert")
+        key = _mount(wired, service, f"tls_{owner}_key", str(files.key), f"tls_{service_role}_key")
         if service_role == BROKER_ROLE:
             _member(name, service, setup.stage, (cert, key), has_redis=REDIS_ROLE in own_servers)
             if setup.public:
@@ -79,12 +80,16 @@ def close_plain_streams(wired: Wiring) -> None:
                 port["target"] = STREAM_TLS_PORT
 
 
-def _mount(wired: Wiring, service: dict[str, Any], key: str, file: str) -> str:
-    """Declare a file as the secret `key`, mount it into the service, and return its path in the container."""
+def _mount(wired: Wiring, service: dict[str, Any], key: str, file: str, target: str = "") -> str:
+    """Declare a file as the secret `key`, mount it into the service, and return its path in the container.
+
+    `target` is the name of the file there, by default `key`.
+    """
     if wired.stack["secrets"].setdefault(key, {"file": file}) != {"file": file}:
         raise ConfigurationError(f"compose.yml: secrets.{key}: TLS in .env needs this name. Rename that secret")
-    service["secrets"] = [*(mount for mount in service.get("secrets", ()) if mount != key), key]
-    return f"/run/secrets/{key}"
+    mount = key if target in ("", key) else {"source": key, "target": target}
+    service["secrets"] = [*(other for other in service.get("secrets", ()) if other != mount), mount]
+    return f"/run/secrets/{target or key}"
 
 
 def _set(name: str, service: dict[str, Any], values: Mapping[str, str]) -> None:
