@@ -176,9 +176,10 @@ class Settings:
     paths: Paths = field(default_factory=Paths)
     prefix: str = "rabbitmq"
     accounts: tuple[Account, ...] = ()
-    http_bind: str = "0.0.0.0"  # noqa: S104 - the cluster network must reach it; it is never published
+    http_bind: str = "0.0.0.0"  # noqa: S104 - the cluster network must reach it
     http_port: int = 15680
     scheduler: tuple[str, int] | None = None  # the host and port from which the status reads whether tasks can run
+    http_login: bool = False  # whether `http_port` and RabbitMQ's metrics ask for a login
     http_login_port: int | None = None  # for browsers outside of the cluster's network
     http_hosts: tuple[str, ...] = ()  # further host names that requests may use
     http_token: Secret | None = None  # authorises requests that change something; without it, they are refused

@@ -127,10 +127,12 @@ NOTIFY_CA = _general.shown("RMQCLUSTER_NOTIFY_CA", None, parse.absolute_path)
 BACKUP_OVERDUE = _policy.shown("RMQCLUSTER_BACKUP_OVERDUE_HOURS", "26", parse.whole_number(0, 9000), services=MEMBERS)
 """how old the last backup may be before status warns and members send a notification; 0: never"""
 
-HTTP_BIND = _general.shown("RMQCLUSTER_HTTP_BIND", "0.0.0.0", parse.ip_address)  # noqa: S104 - it is never published
+HTTP_BIND = _general.shown("RMQCLUSTER_HTTP_BIND", "0.0.0.0", parse.ip_address)  # noqa: S104 - the other members need it
 """address on which the supervisor's HTTP server listens"""
 HTTP_PORT = _general.shown("RMQCLUSTER_HTTP_PORT", "15680", parse.port)
 """port of the supervisor's HTTP server"""
+HTTP_LOGIN = _general.shown("RMQCLUSTER_HTTP_LOGIN", "false", parse.boolean)
+"""whether that port, except for health checks, and RabbitMQ's port for Prometheus ask for a login"""
 HTTP_LOGIN_PORT = _general.shown("RMQCLUSTER_HTTP_LOGIN_PORT", None, parse.port)
 """a second port of that HTTP server, for browsers outside of the cluster's network. Each request there needs a login:
 any name, and RMQCLUSTER_HTTP_TOKEN as the password. Without that token, the port stays closed"""
