@@ -1,5 +1,5 @@
-# On request only: AMQP, Redis, PostgreSQL and the status page (with a login) on the hosts' own ports, beside compose.yml:
-# PUBLISH=1 in .env. Further members count on from the ports of the last one here.
+# On request only: the hosts' own ports, beside compose.yml. In .env, PUBLISH=1 opens AMQP and the status page (with a login),
+# PUBLISH_REDIS=1 opens Redis, and PUBLISH_POSTGRES=1 PostgreSQL. Further members count on from the ports of the last one here.
 # Host-mode ports listen on every interface of the host; a firewall decides who gets there.
 version: "3.9"
 

@@ -83,7 +83,7 @@ services:
   rabbitmq1:
     <<: *broker
     hostname: rabbitmq1
-    ports:
+    ports: # PUBLISH_CONSOLES=no in .env removes each member's console from its ports
       - {target: 15672, published: "${RABBITMQ1_CONSOLE_PORT:-15672}", protocol: tcp, mode: host}
     volumes:
       - {type: volume, source: rabbitmq1_data, target: /var/lib/rabbitmq}

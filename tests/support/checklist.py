@@ -28,7 +28,7 @@ EXPECTED = {
     "ls -l .env": ["^-rw-------"],
     "rmqcluster shell rabbitmq -- rabbitmq-diagnostics listeners": ["port: 5671", "port: 15671"],
     "openssl s_client -connect NAME:5671 -verify_hostname NAME </dev/null": [r"Verify return code: 0 \(ok\)"],
-    PUBLISHED_PORTS: ['"published": 15671$', '"published": 5671$'],
+    PUBLISHED_PORTS: ['"published": 15680$', '"published": 5671$'],
     "rmqcluster backup backups --keep 14": [r"rmqcluster-\w+-1\.zip"],
     "ls -l backups": [r"rmqcluster-\w+-1\.zip"],
     "rmqcluster restore FILE --plan": ["^Backup of "],

@@ -77,7 +77,9 @@ class Operator:
 @pytest.fixture(scope="module")
 def undeployed(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Operator:
     directory = tmp_path_factory.mktemp("stack")
-    found = Operator(Stack(single, directory, TASKS="1", PUBLISH="1"), directory)
+    found = Operator(
+        Stack(single, directory, TASKS="1", PUBLISH="1", PUBLISH_CONSOLES="1", PUBLISH_REDIS="1"), directory
+    )
     found("init", ".")
     return found
 

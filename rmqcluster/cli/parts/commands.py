@@ -65,6 +65,9 @@ def ui(target: ClusterTarget) -> int:
         from rmqcluster.cli.parts import stack
 
         consoles, notes = stack.addresses(cast("StackTarget", target))
+        if stack.has_closed_consoles(cast("StackTarget", target)):
+            click.echo("\n".join(["the management consoles are on the hosts' ports with PUBLISH_CONSOLES=1", *notes]))
+            return int(ExitCode.OK)
     say("\n".join(consoles) or target.how_to_start() or f"no broker of {target.name} is seen to run. Type:  {STATUS}")
     click.echo("\n".join(notes))
     if consoles and os.environ.get("DISPLAY"):

@@ -13,7 +13,8 @@ from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.deploy.swarm.deploy import report
 from rmqcluster.deploy.swarm.deploy.inside import MEMBER_SHELL, Inside, broker_tool, postgres_tool, redis_cli
-from rmqcluster.deploy.swarm.facts import EngineUnavailable
+from rmqcluster.deploy.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable
+from rmqcluster.deploy.swarm.project.ports import CONSOLE_PORTS
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.targets.requests import ContentsRequest
 from rmqcluster.operate.targets.stack import StackTarget
@@ -73,3 +74,10 @@ def addresses(target: StackTarget) -> tuple[list[str], list[str]]:
     else:
         notes.append("the status page is on the hosts' ports with PUBLISH=1")
     return report.consoles(engine, target.stack), notes
+
+
+def has_closed_consoles(target: StackTarget) -> bool:
+    """Tell whether the stack has members, and none of them publishes its management console."""
+    services = target.inside.engine.services(target.stack).values()
+    members = [service for service in services if service.labels.get(ROLE_LABEL) == BROKER_ROLE]
+    return bool(members) and not any(port in member.ports for member in members for port in CONSOLE_PORTS)

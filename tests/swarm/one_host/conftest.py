@@ -18,6 +18,7 @@ def first_logs() -> dict[str, str]:
 def stack(images: Images, first_logs: dict[str, str], tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stack]:
     with Swarm(1, images) as swarm:
         stack = Stack(swarm, tmp_path_factory.mktemp("stack"))
+        stack.set(PUBLISH_CONSOLES="1")
         said = stack.make("up")
         assert "rabbitmq1: healthy" in said, said
         for name in BROKERS:

@@ -12,6 +12,7 @@ from rmqcluster.deploy.swarm.compose.stack_file import Stack, brokers, role
 from rmqcluster.deploy.swarm.facts import PROXY_ROLE
 from rmqcluster.deploy.swarm.project.environment import ALIASES
 from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS
+from rmqcluster.deploy.swarm.project.publishing import CONSOLES, OF_SERVERS, SWITCHES
 from rmqcluster.deploy.swarm.project.wiring import APP_PASS, vhost_owner
 
 # The commands read these variables themselves, so they are in use even though no service gets them.
@@ -19,6 +20,7 @@ OF_COMMANDS = (
     *("STACK", "NETWORK", "FOG_NETWORK", "SINGLE_HOST", "PUBLISH", "TASKS", "POSTGRES", "RMQCLUSTER_SIZE"),
     *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT", "PUBLISH_PROTOCOLS", "PROXY", "NETWORK_MTU"),
     *("TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES", "TLS_PUBLIC_CA", "TLS_PUBLIC_CERT", "TLS_PUBLIC_KEY"),
+    *SWITCHES,
 )
 # Every .env has these passwords, whether or not its stack needs them.
 _GENERATED = ("POSTGRES_PASS", APP_PASS, "REDIS_PASS", "REDIS_ADMIN_PASS")
@@ -29,6 +31,7 @@ _OF_TLS = re.compile(
     r"_(?P<what>AMQPS|TLS_CONSOLE|TLS_PUBLISHED)_PORT"
 )
 _PLAIN_PORTS = {"AMQPS": AMQP_PORTS.plain, "TLS_CONSOLE": CONSOLE_PORTS.plain, "TLS_PUBLISHED": REDIS_PORTS.plain}
+_PUBLISHED_BY = {"AMQPS": "PUBLISH", "TLS_CONSOLE": CONSOLES, "TLS_PUBLISHED": OF_SERVERS["redis"]}
 LIKENESS = 0.88  # a similarity that suggests TASKS for TASK, but not REDIS_URL for REDIS_DB
 _STREAMS = "it needs PUBLISH=1 or PUBLISH_PROTOCOLS=1, and rabbitmq_stream in enabled_plugins"
 _PROTOCOLS = "PUBLISH_PROTOCOLS=1, and that protocol's plugin in enabled_plugins"
@@ -85,7 +88,8 @@ def _of_tls(name: str, stack: Stack, *, uses_tls: bool) -> Iterator[str]:
     elif match["service"]:
         ports = stack["services"].get(match["service"].lower(), {}).get("ports", ())
         if all(port["target"] != _PLAIN_PORTS[match["what"]] for port in ports):
-            yield f"{name}: not used, the stack does not publish that port; see PUBLISH and RMQCLUSTER_SIZE"
+            switch = _PUBLISHED_BY[match["what"]]
+            yield f"{name}: not used, the stack does not publish that port; see {switch} and RMQCLUSTER_SIZE"
 
 
 def _misspelt(name: str, known_names: Collection[str]) -> Iterator[str]:
@@ -126,7 +130,9 @@ def _why(name: str, stack: Stack, *, is_in_stack: bool, is_published: bool) -> s
         ("ADVERTISED" in name or name.endswith("_STREAM_PORT"), _STREAMS),
         (name.endswith(("_MQTT_PORT", "_STOMP_PORT")), f"it needs {_PROTOCOLS}"),
         (name.endswith(("_MQTT_TLS_PORT", "_STOMP_TLS_PORT", "_STREAM_TLS_PORT")), f"it needs TLS, {_PROTOCOLS}"),
-        (not is_published and name.endswith(("_AMQP_PORT", "_PAGE_PORT", "_PUBLISHED_PORT")), "it needs PUBLISH=1"),
+        (not is_published and name.endswith(("_AMQP_PORT", "_PAGE_PORT")), "it needs PUBLISH=1"),
+        (name.endswith("_CONSOLE_PORT"), f"it needs {CONSOLES}=1"),
+        (name.endswith("_PUBLISHED_PORT") and server in roles, f"it needs {OF_SERVERS.get(server)}=1"),
         ("scheduler" not in roles and (name in of_tasks or name.startswith(("WORKER_", "SCHEDULER_"))), "TASKS is off"),
         (server and server not in roles, f"the stack runs no {server}, and the address of another does not need it"),
         (server and table.is_known(name), f"the stack has its own {server}; only a host outside it replaces that"),

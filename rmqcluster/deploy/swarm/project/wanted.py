@@ -48,6 +48,7 @@ from rmqcluster.deploy.swarm.project import (
     network_wiring,
     protocol_wiring,
     proxy_wiring,
+    publishing,
     tls_wiring,
     unused_settings,
     volume_lock,
@@ -120,8 +121,8 @@ class Project:
 
     @property
     def is_published(self) -> bool:
-        """Whether PUBLISH is on: the hosts then publish AMQP and other ports, not only the management consoles."""
-        return bool(given(self.variables, "PUBLISH", parse.boolean))
+        """Whether PUBLISH is on: the hosts then publish AMQP, streams and the status page."""
+        return publishing.is_on(self.variables, publishing.FOR_CLIENTS)
 
     @property
     def has_tasks(self) -> bool:
@@ -344,15 +345,18 @@ class Project:
                 swarm_name = stack_contents.hashed_name(declaration.get("name") or f"{self.stack}_{key}", digest)
                 stack["secrets"][key] = {"external": True, "name": swarm_name}
         # A variable counts as used if it is mentioned in what remains of the files.
-        for file in files.values():
+        for name, file in files.items():
             remaining = stack_file.part(members.resized(file, count), stack["services"])
+            remaining = self._published(remaining) if name == PUBLISH else remaining
             wired.used |= set(re.findall(r"\$\{?(\w+)", repr(remaining)))
+        if not publishing.is_on(self.variables, publishing.CONSOLES):
+            wired.used -= {f"{name.upper()}_CONSOLE_PORT" for name in MEMBERS}
         return wired
 
     def _files(self) -> dict[str, Stack]:
         """Read the stack files that the variables switch on, and return them by file name."""
-        names = [COMPOSE, *([TASKS] if self.has_tasks else []), *([PUBLISH] if self.is_published else [])]
-        return {name: stack_file.read(self.directory / name) for name in names}
+        is_used = {COMPOSE: True, TASKS: self.has_tasks, PUBLISH: publishing.needs_file(self.variables)}
+        return {name: stack_file.read(self.directory / name) for name in is_used if is_used[name]}
 
     def _merged(self, files: Mapping[str, Stack], count: int, warnings: list[str]) -> tuple[Stack, dict[str, str]]:
         """Fill in the files' variables, and merge the files.
@@ -375,12 +379,18 @@ class Project:
             filled = members.filled(file, count, variables, str(self.directory / name), warnings)
             if name == PUBLISH:  # this file also has ports for services that the stack may not have
                 complete_services = [key for key, service in filled["services"].items() if "image" in service]
-                filled = stack_file.part(filled, [*stack["services"], *complete_services])
+                filled = self._published(stack_file.part(filled, [*stack["services"], *complete_services]))
             stack = stack_file.merged(stack, filled)
         stack["services"] = {name: normal_form.service(service) for name, service in stack["services"].items()}
         for name in members.named(stack):
             stack["services"][name]["deploy"]["labels"][ROLE_LABEL] = BROKER_ROLE
+        if not publishing.is_on(self.variables, publishing.CONSOLES):
+            publishing.close_consoles(stack)
         return stack, secrets
+
+    def _published(self, file: Stack) -> Stack:
+        """Return `compose.publish.yml` with only the services whose switch is on."""
+        return stack_file.part(file, (name for name in file["services"] if publishing.publishes(self.variables, name)))
 
     def _declared(self, files: Mapping[str, Stack]) -> tuple[dict[str, str], dict[str, str]]:
         """Return the variables `HASH_<KEY>`, and the variable of each secret that is made from one.
