@@ -177,7 +177,9 @@ def _members(server: Server, seconds: float) -> dict[str, bool]:
     """
     try:
         connection = TimedConnection(server.host, server.supervisor_port, timeout=seconds)
-        _, body = ask(connection, "GET", "/status", most_bytes=ANSWER_BYTES_MAX)
+        status, body = ask(connection, "GET", "/status", most_bytes=ANSWER_BYTES_MAX)
+        if status == http.client.UNAUTHORIZED:
+            raise OSError(f"{server.host}:{server.supervisor_port} asks for a login; list the members instead")
         rows = {str(row["node"]).partition("@")[2]: row for row in parse_json(body)["members"]}
     except (http.client.HTTPException, ValueError, LookupError, TypeError) as error:
         raise OSError(f"{server.host}:{server.supervisor_port} does not answer like a supervisor") from error

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 from rmqcluster.base.commands import DEMO, Advice
 from rmqcluster.base.config import parse
+from rmqcluster.base.config.reader_key import reader_login
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.timed_http import TimedConnection, ask
@@ -172,7 +173,7 @@ def _directly(
     settings = session.settings
     if store is not None and not session.demo:
         supervisors = {f"{node.partition('@')[2]}:{settings.http_port}": node for node in store.members} | supervisors
-    documents = ask_supervisors(supervisors)
+    documents = ask_supervisors(supervisors, reader_login(settings))
     redis_troubles = [_redis_trouble(document) for document in documents.values()]
     if redis_troubles and all(reason for reason, _ in redis_troubles):
         store = None
@@ -224,17 +225,18 @@ def _redis_trouble(document: Mapping[str, Any]) -> Trouble:
     )
 
 
-def ask_supervisors(known: Mapping[str, str]) -> dict[str, dict[str, Any]]:
+def ask_supervisors(known: Mapping[str, str], login: Mapping[str, str]) -> dict[str, dict[str, Any]]:
     """Fetch `/status` from the `known` supervisors and from those that they name; return the documents by node.
 
-    `known` maps "host:port" to a node name. A document that comes from `rmqcluster monitor` is left out.
+    `known` maps "host:port" to a node name, and `login` has the headers to send. A document that comes from
+    `rmqcluster monitor` is left out.
     """
     documents: dict[str, dict[str, Any]] = {}
     asked: set[str] = set()
     to_ask = dict(known)
     while to_ask and len(asked) < ADDRESSES_MAX:
         asked |= set(to_ask)
-        answers = _all_at_once(lambda address: parse_json(fetch(address, "/status")), to_ask)
+        answers = _all_at_once(lambda address: parse_json(fetch(address, "/status", login)), to_ask)
         documents |= {
             to_ask[address]: document
             for address, document in answers.items()
@@ -263,17 +265,23 @@ def ask_brokers(settings: Settings, addresses: Mapping[str, str]) -> dict[str, V
     return {nodes[address]: view for address, view in answers.items()}
 
 
-def fetch(address: str, path: str) -> str:
-    """GET `path` from a supervisor and return the body, even with an error status. Raises NoAnswer."""
+def fetch(address: str, path: str, login: Mapping[str, str] | None = None) -> str:
+    """GET `path` from a supervisor and return the body, even with an error status.
+
+    `login` has the headers to send. Raises NoAnswer, also if the supervisor refuses that login.
+    """
     try:
         host, port = parse.address(address)
     except ValueError as allowed:
         raise NoAnswer(f"{address!r} is not an address; it must be {allowed}") from None
     connection = TimedConnection(host, port, timeout=ANSWER_SECONDS)
     try:
-        return ask(connection, "GET", path, most_bytes=ANSWER_BYTES_MAX)[1].decode("utf-8", "replace")
+        status, body = ask(connection, "GET", path, login, ANSWER_BYTES_MAX)
     except (OSError, http.client.HTTPException) as error:
         raise NoAnswer(f"the supervisor at {address} does not answer: {error}") from error
+    if status == http.client.UNAUTHORIZED:
+        raise NoAnswer(f"the supervisor at {address} asks for a login. Give this command the members' Erlang cookie")
+    return body.decode("utf-8", "replace")
 
 
 def _all_at_once(question: Callable[[str], T], addresses: Iterable[str]) -> dict[str, T]:

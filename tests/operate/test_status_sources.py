@@ -16,7 +16,7 @@ from tests.support.builders.status_builder import ALL, BLANK, BOOTING, A, B, C, 
 def sources_from(monkeypatch, stored, reported):
     """`stored` is what Redis holds, or the error that it gives; `reported` is what the supervisors answer."""
     documents = {own.node: json.loads(json.dumps(status(None, reports={own.node: own}).as_json())) for own in reported}
-    monkeypatch.setattr(status_sources, "ask_supervisors", lambda known: documents)
+    monkeypatch.setattr(status_sources, "ask_supervisors", lambda known, login: documents)
     monkeypatch.setattr(status_sources.ManagementApi, "peer_view", lambda *_: view(*ALL))
     brokers = {node: f"{node[-1]}:15672" for node in ALL}
     session = Mock(settings=Settings(A, Secret("cookie")), supervisors={}, brokers=brokers, demo=False)

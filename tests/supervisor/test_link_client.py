@@ -12,6 +12,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.store import link_reports
 from rmqcluster.supervisor.run import link_client
 from tests.support.builders.link_builder import reports
+from tests.support.builders.scenes import settings
 from tests.support.clusters.network import Network, why_impossible
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
@@ -42,7 +43,7 @@ def fetch(network, monkeypatch):
     """Return a function with which the machine `a` asks a supervisor on `g` for the reports of seven members."""
     monkeypatch.setattr(link_client, "keyring", lambda _: Mock(accepted=[COOKIE]))
     monkeypatch.setattr(link_client, "resolved", lambda host, *_: [(network.address(host), 0)])
-    client = link_client.LinkClient(Mock())
+    client = link_client.LinkClient(settings())
     with network.inside("g"):
         server = ThreadingHTTPServer((network.address("g"), 0), Supervisor)
 

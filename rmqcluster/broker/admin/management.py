@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
+from rmqcluster.base.config.reader_key import READER, reader_key
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.account import MONITOR_USER, monitor_password, monitor_passwords
 from rmqcluster.broker.admin.life import signs_of_life
@@ -114,7 +115,8 @@ class ManagementApi:
 
     def peer_disk(self, address: str) -> DiskReport:
         """Ask another member's supervisor about its disk. `address` is the "host:port" of its HTTP server."""
-        return parse_disk(ManagementClient(address, seconds=READ_SECONDS).get("/disk"))
+        supervisor = ManagementClient(address, READER, reader_key(self._settings), seconds=READ_SECONDS)
+        return parse_disk(supervisor.get("/disk"))
 
     def ask_own(self, path: str, seconds: float) -> object:
         """GET `path` from the management API of this member's own broker, within `seconds`."""

@@ -1,12 +1,13 @@
-"""Generates the broker's listener settings for RMQCLUSTER_TLS, and checks the operator's own against them.
+"""Generates the broker's listener settings for TLS and for the metrics' login, and checks the operator's own.
 
-The mode `both` opens a TLS port beside each plain one, and `only` also closes the plain ports. Every bundled plugin is
-configured even if it is not enabled, because it may be enabled at run time, or as a dependency of another. Throughout
-this file, `given` are the settings in the operator's rabbitmq.conf.
+RMQCLUSTER_TLS=both opens a TLS port beside each plain one, and `only` also closes the plain ports. Every bundled plugin
+is configured even if it is not enabled, because it may be enabled at run time, or as a dependency of another.
+Throughout this file, `given` are the settings in the operator's rabbitmq.conf.
 """
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import compress
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf import plugins
@@ -14,7 +15,9 @@ from rmqcluster.broker.conf.decided_keys import terms
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.conf.operator_conf import ConfSetting, advanced_file, find
 from rmqcluster.broker.conf.plugin_listeners import LISTENING_PLUGINS
+from rmqcluster.broker.http import LOOPBACK
 from rmqcluster.broker.version import as_numbers
+from rmqcluster.cluster.core.versions import is_older
 
 # The prefix of each plugin's keys, with its usual TLS port. The protocols share `ssl_options` with AMQP, while
 # each HTTP server has its own certificate settings.
@@ -33,6 +36,9 @@ _WITHOUT_TLS = ("rabbitmq_web_mqtt_examples", "rabbitmq_web_stomp_examples")
 # From this version on, the Prometheus plugin's plain port has to be closed with `none`. Older versions lack that
 # key, and open no plain port beside a TLS port anyway.
 _PROMETHEUS_NONE_SINCE = (3, 13)
+_PROMETHEUS_LOGIN_SINCE = "3.12.2"
+PROMETHEUS_LOGIN = "prometheus.authentication.enabled"
+PROMETHEUS_ADDRESSES = ("prometheus.tcp.ip", "prometheus.ssl.ip")
 _CLOSED = "RMQCLUSTER_TLS=only closes the plain ports"  # the reason that several messages give
 
 
@@ -45,10 +51,27 @@ def applying(settings: Settings, given: Sequence[ConfSetting]) -> tuple[ConfSett
 
 
 def closed(settings: Settings, version: str | None) -> list[str]:
-    """Return the lines of rabbitmq.conf that close the plain ports, or none unless RMQCLUSTER_TLS is `only`.
+    """Return the lines of rabbitmq.conf that close the plain ports, and the metrics to readers without a login.
 
-    `version` is RabbitMQ's, or None if it is unknown. The management plugin needs no such line, because it opens no
-    plain port if it has only TLS settings.
+    `version` is RabbitMQ's, or None if it is unknown.
+    """
+    return _without_plain_ports(settings, version) + _without_open_metrics(settings, version)
+
+
+def _without_open_metrics(settings: Settings, version: str | None) -> list[str]:
+    """Return the lines for RMQCLUSTER_HTTP_LOGIN. Where the plugin may have no login, it listens only on loopback."""
+    if not settings.http_login:
+        return []
+    if version is not None and as_numbers(version) and not is_older(version, _PROMETHEUS_LOGIN_SINCE):
+        return [f"{PROMETHEUS_LOGIN} = true"]
+    is_open = (not settings.tls.is_only, settings.tls.is_on)  # an address for a closed port would open it
+    return [f"{key} = {LOOPBACK}" for key in compress(PROMETHEUS_ADDRESSES, is_open)]
+
+
+def _without_plain_ports(settings: Settings, version: str | None) -> list[str]:
+    """Return the lines that close the plain ports, or none unless RMQCLUSTER_TLS is `only`.
+
+    The management plugin needs no such line, because it opens no plain port if it has only TLS settings.
     """
     if not settings.tls.is_only:
         return []

@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, urlsplit
 import click
 
 from rmqcluster.base.commands import DEMO
-from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.config.settings import Settings, TlsMode
 from rmqcluster.base.process import programs
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.conf.env import tool_environment
@@ -155,7 +155,7 @@ def addresses(target: LocalTarget) -> tuple[list[str], list[str]]:
         plain = {node.name: f"http://{HOST}:{node.management_port}/" for node in running}
         encrypted = {node.name: f"https://{HOST}:{node.management_tls_port}/" for node in running}
         consoles = plain if demo.tls_in_use is TlsMode.OFF else encrypted
-        pages = {node.name: f"{HOST}:{node.http_port}" for node in running}
+        pages = {node.name: f"http://{HOST}:{node.http_port}/" for node in running}
         login = f"user {ADMIN_USER}, password in {demo.secret_file('admin')}"
     else:
         members = [member for member in read_status(target.session).members if member.running]
@@ -164,9 +164,20 @@ def addresses(target: LocalTarget) -> tuple[list[str], list[str]]:
             for member in members
             if member.management
         }
-        pages = {member.node: member.http for member in members if member.http}
+        settings = target.session.settings
+        pages = {member.node: _page(settings, member.http, member.tls) for member in members if member.http}
         login = "user MQ_ADMIN_USER, password MQ_ADMIN_PASS in the members' settings"
-        if target.session.settings.default_account:
+        if settings.default_account:
             login = "user RABBITMQ_DEFAULT_USER, password RABBITMQ_DEFAULT_PASS, as at the cluster's first start"
-    notes = [login, *(f"page of {short_name(node)}  http://{address}/" for node, address in pages.items())]
+        if settings.http_login:
+            login += "\nfor a page: any user, password RMQCLUSTER_HTTP_TOKEN"
+    notes = [login, *(f"page of {short_name(node)}  {url}" for node, url in pages.items())]
     return [f"{short_name(node)}  {url}" for node, url in consoles.items()], notes
+
+
+def _page(settings: Settings, address: str, tls: str | None) -> str:
+    """Return the URL of a member's status page. A login goes to the login port if there is one, which has TLS."""
+    if not (settings.http_login and settings.http_login_port and settings.http_token):
+        return f"http://{address}/"
+    scheme = "https" if tls in (TlsMode.BOTH.value, TlsMode.ONLY.value) else "http"
+    return f"{scheme}://{address.rpartition(':')[0]}:{settings.http_login_port}/"

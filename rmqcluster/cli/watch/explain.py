@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from rmqcluster.base.commands import from_member
+from rmqcluster.base.config.reader_key import reader_login
 from rmqcluster.base.steps import list_lines, split_steps, step_lines
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cluster.core.hosts import own_address
@@ -69,14 +70,15 @@ def _now(session: Session, view: StoreView | None) -> dict[str, list[str]]:
     )
     addresses |= {node: address for address, node in session.supervisors.items()}
     to_ask = sorted((node, address) for node, address in addresses.items() if address)[:ADDRESSES_MAX]
+    login = reader_login(session.settings)
     with ThreadPoolExecutor(max(1, len(to_ask))) as pool:
-        return dict(pool.map(lambda item: (shown(item[0], 120), _rule_of(item[1])), to_ask))
+        return dict(pool.map(lambda item: (shown(item[0], 120), _rule_of(item[1], login)), to_ask))
 
 
-def _rule_of(address: str) -> list[str]:
+def _rule_of(address: str, login: Mapping[str, str]) -> list[str]:
     """Return the lines of `/explain` from the supervisor at this address, or a line that says why it gave none."""
     try:
-        return [shown(line) for line in fetch(address, "/explain").splitlines()]
+        return [shown(line) for line in fetch(address, "/explain", login).splitlines()]
     except NoAnswer as error:
         return [shown(str(error))]
 

@@ -20,6 +20,7 @@ from rmqcluster.supervisor.api.feed import Feed
 from rmqcluster.supervisor.api.http_server import HttpServer
 from rmqcluster.supervisor.api.metrics import metrics_text
 from rmqcluster.supervisor.api.page.document import POLICY, page_html
+from rmqcluster.supervisor.api.routes import LOG_IN, lacks_login
 
 # An older status is not shown, although its history is. This is longer than a reading takes even if Redis and all
 # members time out.
@@ -54,13 +55,15 @@ class MonitorApi:
         }
 
     def show(self, status: Status, events: tuple[Event, ...]) -> None:
-        """Serve this reading from now on, without clients' accounts and addresses, since this server has no login."""
+        """Serve this reading from now on, without clients' accounts and addresses, since a login is optional here."""
         anonymous = replace(status, workload=status.workload and status.workload.anonymous())
         self._reading = _Reading(self._monotonic(), anonymous, events)
         self._feed.wake()
 
     def respond(self, request: Request) -> Answer:
-        """Pass a request to its route, or answer 404 or 405."""
+        """Pass a request to its route, or answer 401, 404 or 405."""
+        if lacks_login(request, self._settings):
+            return LOG_IN
         if request.path not in self.routes:
             return Answer(404, TEXT, f"Ask a member. The monitor has no broker; it serves {' '.join(self.routes)}\n")
         if request.method not in ("GET", "HEAD"):

@@ -9,6 +9,8 @@ import hmac
 from collections.abc import Callable
 from dataclasses import replace
 
+from rmqcluster.base.config.reader_key import is_reader_key
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.control import pauses
 from rmqcluster.cluster.core.admission import DROPPED_STATUS, WITNESS_PATH
 from rmqcluster.cluster.core.links import LINKS_PATH
@@ -22,6 +24,8 @@ ASKS_FOR_TOKEN = "this takes the secret of RMQCLUSTER_HTTP_TOKEN, as a header: A
 ASKS_FOR_PASSWORD = "log in with any name; the password is the secret of RMQCLUSTER_HTTP_TOKEN\n"  # noqa: S105
 STRANGER = "web pages of other origins may not use this\n"
 REFUSALS = (400, 401, 403, 409, 503)  # the error statuses of every route that changes something
+HEALTH_CHECKS = ("/livez", "/readyz", WITNESS_PATH)  # what proxies and Docker ask, which cannot log in
+LOG_IN = Answer(401, TEXT, ASKS_FOR_PASSWORD, (("WWW-Authenticate", 'Basic realm="rmqcluster", charset="UTF-8"'),))
 
 
 def _description(_context: Context) -> Answer:
@@ -112,16 +116,19 @@ ROUTES = {route.path: route for route in TABLE}
 def answer(request: Request, context: Context) -> Answer:
     """Find the request's route, check the method, the token and the parameters, and call the handler.
 
-    Every request passes through here, so no handler can forget to check the token. Only a route that changes something
-    requires it here. A read-only route without parameters ignores the query.
+    Every request passes through here, so no handler can forget to check the token. Without RMQCLUSTER_HTTP_LOGIN, only
+    a route that changes something requires it here. A read-only route without parameters ignores the query.
     """
+    if lacks_login(request, context.settings):
+        return LOG_IN
     route = ROUTES.get(request.path)
     if route is None:
         return Answer(404, TEXT, "no such path; /openapi.json lists all\n")
     if request.method not in route.methods:
         allowed = ", ".join(route.methods)
         return Answer(405, TEXT, f"{request.path} takes {allowed}\n", (("Allow", allowed),))
-    has_token = request.has_token or _has_bearer_token(request, context)
+    has_logged_in = context.settings.http_login and _is_token(_secret(request), context.settings)
+    has_token = request.has_token or has_logged_in or _has_bearer_token(request, context)
     context = replace(context, request=replace(request, has_token=has_token))
     if not route.changes and not route.parameters:
         return route.answer(context)
@@ -141,14 +148,28 @@ def answer_after_login(request: Request, context: Context) -> Answer:
     accepts only the Bearer token, because a browser also sends a remembered password with requests that other web pages
     cause.
     """
-    token = context.settings.http_token
-    scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
-    secret = _password(credentials) if scheme.lower() == "basic" else credentials
-    if not token or not hmac.compare_digest(secret.encode(), token.value.encode()):
-        return Answer(
-            401, TEXT, ASKS_FOR_PASSWORD, (("WWW-Authenticate", 'Basic realm="rmqcluster", charset="UTF-8"'),)
-        )
+    if not _is_token(_secret(request), context.settings):
+        return LOG_IN
     return answer(replace(request, outside=True, has_token=True), context)
+
+
+def lacks_login(request: Request, settings: Settings) -> bool:
+    """Tell whether RMQCLUSTER_HTTP_LOGIN refuses this request, which it does without the token or the members' key."""
+    if not settings.http_login or request.path in HEALTH_CHECKS:
+        return False
+    secret = _secret(request)
+    return not (_is_token(secret, settings) or is_reader_key(settings, secret))
+
+
+def _secret(request: Request) -> str:
+    """Return the password of the request's Basic login, or its Bearer token, or ""."""
+    scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
+    return _password(credentials) if scheme.lower() == "basic" else credentials
+
+
+def _is_token(secret: str, settings: Settings) -> bool:
+    token = settings.http_token
+    return token is not None and hmac.compare_digest(secret.encode(), token.value.encode())
 
 
 def _password(encoded: str) -> str:
@@ -161,11 +182,8 @@ def _password(encoded: str) -> str:
 
 def _has_bearer_token(request: Request, context: Context) -> bool:
     """Tell whether a token is configured, and the request's Authorization header has it as a Bearer token."""
-    token = context.settings.http_token
     scheme, _, secret = request.headers.get("authorization", "").partition(" ")
-    if not token or scheme.lower() != "bearer":
-        return False
-    return hmac.compare_digest(secret.encode(), token.value.encode())
+    return scheme.lower() == "bearer" and _is_token(secret, context.settings)
 
 
 def _refusal(context: Context) -> Answer | None:

@@ -1,7 +1,7 @@
 """Starts and stops a supervisor's HTTP servers, and connects their routes to the supervisor's state.
 
-The main port is for the cluster's network. The optional *login port* is for browsers outside of it: there, every
-request needs the HTTP token, and TLS is used if it is on.
+The main port is for the cluster's network, and asks for a login only with RMQCLUSTER_HTTP_LOGIN. The optional
+*login port* is for browsers outside of it: there, every request needs the HTTP token, and TLS is used if it is on.
 """
 
 import socket

@@ -6,6 +6,7 @@ import time
 
 from rmqcluster.base import tcp_probe
 from rmqcluster.base.config.keyring import keyring
+from rmqcluster.base.config.reader_key import reader_login
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.timed_http import Timed, resolved
 from rmqcluster.broker.admin.life import NOT_ASKED
@@ -79,6 +80,7 @@ class LinkClient:
         If the connection opens and the answer does not arrive, the next request uses the other size of segments.
         """
         is_tiny = time.monotonic() < self._tiny_until.get(address, 0.0)
+        headers = "".join(f"{name}: {value}\r\n" for name, value in reader_login(self._settings).items())
         with Timed(socket.AF_INET6 if ":" in address else socket.AF_INET) as connection:
             segment_bytes = TINY_SEGMENT_BYTES if is_tiny else SEGMENT_BYTES
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, segment_bytes)
@@ -86,7 +88,7 @@ class LinkClient:
             connection.connect((address, port))
             connection.allow(ANSWER_SECONDS)
             try:
-                connection.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+                connection.sendall(f"GET {path} HTTP/1.0\r\n{headers}\r\n".encode())
                 with connection.makefile("rb") as answer:
                     return answer.read(codec.VALUE_LIMIT_BYTES).partition(b"\r\n\r\n")[2].decode(errors="replace")
             except TimeoutError:
