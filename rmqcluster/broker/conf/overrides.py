@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL, POLL_MILLISECONDS
 from rmqcluster.broker.conf.findings import Findings
+from rmqcluster.broker.conf.listeners import PROMETHEUS_ADDRESSES, PROMETHEUS_LOGIN
 from rmqcluster.broker.conf.operator_conf import ConfSetting
 
 _RECONCILIATION = "quorum_queue.continuous_membership_reconciliation"
@@ -32,6 +33,8 @@ _DEFAULTS = {
     RELAXED_CHECKS: ("true|false", "true or false"),
     TRANSIENT_QUEUES: ("true|false", "true or false"),
     MQTT_QUEUE_TYPE: (r"classic|quorum|\$\(.+\)", "classic or quorum"),
+    PROMETHEUS_LOGIN: ("true|false", "true or false"),
+    **dict.fromkeys(PROMETHEUS_ADDRESSES, (r".+", "an IP address")),
     STATISTICS: ("none|coarse|fine", "none, coarse or fine"),
 }
 _PRINTED = "rmqcluster reads the broker's log and prints it (RMQCLUSTER_LOG chooses text or json); remove it"
@@ -57,6 +60,8 @@ def unset_in_words(key: str) -> str:
     """Describe what applies while the operator does not set this key, for showing a change of the configuration."""
     if key == POLL_INTERVAL:
         return f"{POLL_MILLISECONDS} (rmqcluster's default)"
+    if key in (PROMETHEUS_LOGIN, *PROMETHEUS_ADDRESSES):
+        return "follows RMQCLUSTER_HTTP_LOGIN"
     if key == "net_ticktime":
         return "follows RMQCLUSTER_PEER_TIMEOUT_SECONDS"
     return "rmqcluster's default" if key in _DEFAULTS and key not in (TRANSIENT_QUEUES, MQTT_QUEUE_TYPE) else "not set"

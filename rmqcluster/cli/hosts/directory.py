@@ -36,6 +36,9 @@ _TEMPLATE = f"""\
 TLS=
 # Virtual hosts whose durable queues become quorum queues: names with commas, all or none.
 {table.QUORUM_VHOSTS.name}=
+# The status page and all metrics need a login: see docs/http.md. The second port has TLS, if that is on.
+{table.HTTP_LOGIN.name}=true
+{table.HTTP_LOGIN_PORT.name}=15681
 
 MQ_ADMIN_USER=admin
 MQ_ADMIN_PASS=

@@ -54,7 +54,7 @@ from rmqcluster.deploy.swarm.deploy.overlay import OverlayGuard
 from rmqcluster.deploy.swarm.deploy.platform import SwarmPlatform
 from rmqcluster.deploy.swarm.facts import PROXY
 from rmqcluster.deploy.swarm.images import app_context, image_changes
-from rmqcluster.deploy.swarm.project import app_settings, environment, tls_stages
+from rmqcluster.deploy.swarm.project import app_settings, environment, publishing, tls_stages
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS
 from rmqcluster.deploy.swarm.project.proxy_wiring import OWN_HOST
@@ -225,6 +225,7 @@ def roll_out(
             platform.guard()  # raises if this command has lost the stack's lock
             replaced_secrets.record(inside.engine, inside.stack, secret_history)
             group.keep_from_git()
+            publishing.record(dotenv, stack_project.variables, say)
             if options.reclaim_volumes:
                 environment.set_values(dotenv, reclaimed)
                 _reclaim_postgres(inside, prepared, platform)

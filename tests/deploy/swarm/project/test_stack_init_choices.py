@@ -29,7 +29,9 @@ def test_the_options_decide_what_is_built_and_deployed() -> None:
     assert member["environment"]["RMQCLUSTER_QUORUM_VHOSTS"] == "all"
     assert (build["PARTS"], build["TASKS"], build["HAS_APP"]) == ("broker redis proxy", "", "")
     assert DOTENV.read_text().count("\nTASKS=") == 1
-    assert f"{shlex.split(PUBLISHED_PORTS)[1]}: 15672\n" in stack_file.text(stack)
+    published = shlex.split(PUBLISHED_PORTS)[1]
+    assert published not in stack_file.text(stack)
+    assert f"{published}: 15672\n" in stack_file.text(project.having({"PUBLISH_CONSOLES": "1"}).render())
     assert project.having({"TASKS": "1", "POSTGRES": "yes"}).without_secrets() == []
 
 
