@@ -16,7 +16,7 @@ from rmqcluster.deploy.swarm.engine import containers
 from tests.support.common import wait_until
 from tests.support.drivers.on_swarm import GATE
 from tests.support.public_ca import PublicCa, served_serial
-from tests.support.swarm.stack import NAME, Stack
+from tests.support.swarm.stack import MAKE_SECONDS, NAME, Stack
 from tests.support.swarm.swarms import Swarm
 
 pytestmark = pytest.mark.timeout(1500)
@@ -198,7 +198,8 @@ def test_a_public_certificate_is_renewed_under_load(undeployed: Operator, public
 def test_one_setting_publishes_every_protocol(single: Swarm, tmp_path: Path) -> None:
     operator = Operator(Stack(single, tmp_path, PUBLISH_PROTOCOLS="1"), tmp_path)
     operator("init", ".")
-    operator("clean", "--stack", NAME)
+    by_name = operator.stack.command(["--stack", NAME, "clean", "--name", NAME], tmp_path)
+    assert operator.host.run(*by_name, seconds=MAKE_SECONDS).returncode == 0  # another directory has deployed it
     names = ",".join(f"rabbitmq_{name}" for name in ("management", "mqtt", "stomp", "stream", "web_mqtt", "web_stomp"))
     (tmp_path / "enabled_plugins").write_text(f"[{names}].\n")
 
