@@ -1,6 +1,7 @@
 """Three real brokers: the first is away while its queues are deleted and declared again."""
 
 import os
+import re
 import signal
 import threading
 import time
@@ -11,6 +12,7 @@ from functools import partial
 import pytest
 
 from rmqcluster.broker.erlang import as_json, json_answer
+from rmqcluster.broker.node import boot_step
 from rmqcluster.cluster.core.model import BrokerPhase, Policy, Purpose
 from rmqcluster.cluster.core.queues import part_faults
 from rmqcluster.cluster.core.records import Boot
@@ -24,6 +26,7 @@ pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("sta
 RESTART = Boot(Purpose.DATA, "c1")
 GRACE_SECONDS = Policy().grace_seconds
 IS_BACK = "rabbit_boot_state:get() =:= ready andalso length(rabbit_nodes:list_running()) =:= 3"
+RENAME_TERM = "persistent_term:put({1}, persistent_term:get({0})), persistent_term:erase({0})"
 
 
 @contextmanager
@@ -102,6 +105,14 @@ def kill(rig):
     rig.until(BrokerPhase.DOWN)
 
 
+def start_together(*brokers):
+    """After a power cut, none of them boots without a majority."""
+    for rig in brokers:
+        rig.start(RESTART)
+    for rig in brokers:
+        rig.until(BrokerPhase.READY)
+
+
 def take_snapshots(on, queue, holders):
     """Empty the queue until these replicas have dropped the beginning of their logs."""
     directories = [directory(rig, queue) for rig in holders]
@@ -121,6 +132,41 @@ def await_caught_up(rig, count):
         return all(len(queue.caught_up) == count for queue in rig.ctl.replicas.queues().queues)
 
     wait_until(is_whole, PATIENCE_SECONDS, f"each queue has {count} replicas")
+
+
+def await_marks(queue, holders):
+    paths = [directory(rig, queue) / "rmqcluster-marks" for rig in holders]
+    wait_until(lambda: all(path.exists() for path in paths), PATIENCE_SECONDS, f"the marks of {queue} are recorded")
+
+
+def await_retired(rig, replicas):
+    wait_until(lambda: archived(rig) >= replicas, PATIENCE_SECONDS, f"{replicas} are archived")
+
+
+def held(rig):
+    """Return the member and the queue of each replica that the lease holder would see as held."""
+    return {(part.node, part.name) for part in rig.ctl.replicas.queues().down_parts if part.has_diverged}
+
+
+def assert_no_vote(rig, queue, peer):
+    """The member has no replica of the queue, and the queue does not count it."""
+    server = ra_name(peer, queue)
+    assert evaluate(rig, f"ra_directory:uid_of(quorum_queues, {server})") == "undefined"
+    members = evaluate(peer, f"{{ok, Members, _}} = ra:members({{{server}, node()}}, 30000), Members")
+    assert peer.settings.node in members
+    assert rig.settings.node not in members
+
+
+def add_missing_replicas(*brokers):
+    """Do what the lease holder does. A queue refuses a change of its members while another is under way."""
+
+    def are_added():
+        for rig in brokers:
+            evaluate(rig, 'rabbit_quorum_queue:grow(node(), <<".*">>, <<".*">>, all)')
+        return all(len(queue.members) == 3 for queue in brokers[0].ctl.replicas.queues().queues)
+
+    wait_until(are_added, PATIENCE_SECONDS, "each queue lists three replicas")
+    await_caught_up(brokers[0], 3)
 
 
 def assert_all_deliver(readers, queue, bodies, kind="quorum"):
@@ -174,8 +220,9 @@ def test_a_member_that_ran_on_replaces_them_before_they_speak(brokers, absence):
     with channel(others[0]) as on:
         fill(on, "later", NEW)
 
-    await_caught_up(away, 3)
-    assert archived(away) >= stale
+    await_retired(away, stale)
+    assert_no_vote(away, "cut", others[0])
+    add_missing_replicas(away)
     assert directory(away, "untouched").name not in archived(away)
     for queue, bodies in (("cut", NEW), ("later", NEW), ("untouched", OLD)):
         assert_all_deliver(brokers, queue, bodies)
@@ -187,6 +234,7 @@ def test_a_member_that_was_dead_starts_only_the_replicas_of_living_queues(broker
     with channel(away) as on:
         for queue in ("short", "long", "both", "behind"):
             declare(on, queue)
+            await_marks(queue, [away])
             if queue != "short":
                 take_snapshots(on, queue, [away])
             publish(on, queue, OLD)
@@ -204,7 +252,10 @@ def test_a_member_that_was_dead_starts_only_the_replicas_of_living_queues(broker
 
     away.start_ready(RESTART)
 
-    await_caught_up(away, 3)
+    for queue in ("short", "long", "both"):
+        assert_no_vote(away, queue, others[0])
+        assert_all_deliver([away], queue, NEW)
+    add_missing_replicas(away)
     for queue in ("short", "long", "both", "missed"):
         assert_all_deliver(brokers, queue, NEW)
     assert_all_deliver(brokers, "stream", NEW, "stream")
@@ -218,14 +269,12 @@ def test_a_replica_that_has_diverged_is_named_and_rebuilt(brokers):
         fill(on, "diverged", OLD)
     old = directory(away, "diverged")
     server = ra_name(away, "diverged")
-    for rig in others:  # they now cannot tell what replicas they have
-        evaluate(rig, "ets:rename(rmqcluster_births, hidden)")
+    evaluate(away, RENAME_TERM.format("rmqcluster_stale_identity", "hidden"))  # it now cannot ask the others
     with cut_off(away, others), channel(others[0]) as on:
         redeclare(on, "diverged")
     await_true(away, f"element(1, ra:members({{local, {{{server}, node()}}}}, 500)) =:= ok")
     assert directory(away, "diverged") == old
-    for rig in others:
-        evaluate(rig, "ets:rename(hidden, rmqcluster_births)")
+    evaluate(away, RENAME_TERM.format("hidden", "rmqcluster_stale_identity"))
     evaluate(away, "rmqcluster_stale ! {nodeup, node()}")
 
     def to_rebuild():
@@ -243,29 +292,114 @@ def test_a_replica_that_has_diverged_is_named_and_rebuilt(brokers):
 
 
 @pytest.mark.proves("S8", "R6")
-def test_after_a_power_cut_one_other_member_is_evidence_enough(brokers):
+def test_after_a_power_cut_a_stale_replica_waits_for_a_majority_or_the_operator(brokers):
     """The virtual host is deleted and added again."""
     away, witness, last = brokers
+    queues = ("waits", "kept")
     with channel(away) as on:
-        fill(on, "vhost", OLD)
-    old = directory(away, "vhost")
+        for queue in queues:
+            fill(on, queue, OLD)
+    old = [directory(away, queue) for queue in queues]
+    kept_by_others = archived(witness) | archived(last)
+    has_ids = evaluate(away, "rabbit_feature_flags:is_enabled(track_qq_members_uids)") == "true"
     kill(away)
     evaluate(witness, 'ok = rabbit_vhost:delete(<<"/fog">>, <<"t">>)')
     evaluate(witness, 'rabbit_auth_backend_internal:delete_user(<<"tester">>, <<"t">>), ' + USER.rstrip("."))
     with channel(witness) as on:
-        fill(on, "vhost", NEW)
+        for queue in queues:
+            fill(on, queue, NEW)
     kill(last)
     kill(witness)
 
-    for rig in (away, witness):
-        rig.start(RESTART)
-    for rig in (away, witness):
-        rig.until(BrokerPhase.READY)
+    start_together(away, witness)
 
-    assert old.name in archived(away)
-    await_caught_up(away, 2)
-    assert_all_deliver([away, witness], "vhost", NEW)
+    if not has_ids:  # with them, RabbitMQ itself discards the old replicas
+        assert held(witness) == {(rig.settings.node, queue) for rig in (away, witness) for queue in queues}
+        assert [directory(away, queue) for queue in queues] == old
+        assert evaluate(away, f"whereis({ra_name(away, 'waits')})") == "undefined"
+        assert evaluate(witness, 'rmqcluster_stale:keep(<<"/fog">>, <<"kept">>)') == "ok"
+        await_retired(away, {old[1].name})
+    assert_all_deliver([away, witness], "kept", NEW)
     last.start_ready(RESTART)
-    await_caught_up(away, 3)
-    assert_all_deliver(brokers, "vhost", NEW)
-    assert not archived(witness) | archived(last)
+    if not has_ids:
+        await_retired(away, {old[0].name})
+        assert_no_vote(away, "waits", witness)
+    assert_all_deliver([away, witness], "waits", NEW)
+    add_missing_replicas(away, last)
+    for queue in queues:
+        assert_all_deliver(brokers, queue, NEW)
+    assert archived(witness) | archived(last) == kept_by_others
+    assert not held(witness)
+
+
+def backdate(replica, seconds):
+    """Leave in its `config` what a broker writes whose clock is that late."""
+    config = replica / "config"
+    text, count = re.subn(r"(?<=created => )\d+", lambda stamp: str(int(stamp[0]) - 1000 * seconds), config.read_text())
+    assert count == 1
+    config.write_text(text)
+
+
+@pytest.mark.proves("S8")
+def test_a_replica_that_was_made_by_a_late_clock_keeps_its_messages(brokers):
+    first, behind, late = brokers
+    kept = [archived(rig) for rig in brokers]
+    kill(late)
+    with channel(first) as on:
+        fill(on, "late", OLD[:1])
+    late.start_ready(RESTART)
+    await_caught_up(first, 3)
+    await_marks("late", brokers)
+    replica = directory(late, "late")
+    kill(behind)
+    with channel(first) as on:
+        take_snapshots(on, "late", [first, late])
+        publish(on, "late", NEW)
+    kill(late)
+    kill(first)
+    backdate(replica, 300)
+
+    start_together(behind, late)
+
+    assert [archived(rig) for rig in brokers] == kept
+    assert_all_deliver([behind, late], "late", NEW)
+    first.start_ready(RESTART)
+    await_caught_up(first, 3)
+    assert_all_deliver(brokers, "late", NEW)
+
+
+@pytest.mark.proves("S8")
+def test_replicas_without_marks_are_told_apart_by_their_logs(brokers, monkeypatch):
+    """Only the member that returns has the boot step, as during an update. This test leaves the others without it."""
+    away, *others = brokers
+    with monkeypatch.context() as patch:
+        patch.setattr(boot_step, "write", lambda *_: [])
+        for rig in brokers:
+            kill(rig)
+        start_together(*brokers)
+    await_true(away, IS_BACK)
+    with channel(away) as on:
+        for queue in ("short", "long", "both", "behind"):
+            declare(on, queue)
+            if queue != "short":
+                take_snapshots(on, queue, [away])
+            publish(on, queue, OLD)
+    stale = {directory(away, queue).name for queue in ("short", "long")}
+    good = directory(away, "behind")
+    kill(away)
+    with channel(others[0]) as on:
+        for queue in ("short", "long", "both"):
+            redeclare(on, queue)
+        take_snapshots(on, "both", others)
+        publish(on, "both", NEW)
+        publish(on, "behind", NEW)
+
+    away.start_ready(RESTART)
+
+    assert archived(away) >= stale
+    assert directory(away, "behind") == good
+    await_marks("behind", [away])
+    add_missing_replicas(away)
+    for queue in ("short", "long", "both"):
+        assert_all_deliver(brokers, queue, NEW)
+    assert_all_deliver(brokers, "behind", OLD + NEW)

@@ -4,8 +4,8 @@ fun(CompileOn, Sources) ->
     try
         Compiled = [CompileOn(node(), list_to_binary(Source), 60000) || Source <- Sources],
         ok = code:atomic_load([{Name, "", Code} || {Name, Code} <- Compiled]),
-        %% After a power cut, another member may ask this one before it has reached the boot step itself.
-        rmqcluster_stale_evidence:new_cache(),
+        %% rmqcluster_stale_evidence.erl loads it into the brokers that lack it.
+        persistent_term:put(rmqcluster_stale_identity, proplists:get_value(rmqcluster_stale_identity, Compiled)),
         {ok, [{application, rabbit, Keys}]} = file:consult(code:where_is_file("rabbit.app")),
         Modules = proplists:get_value(modules, Keys) ++ proplists:get_keys(Compiled),
         ok = application:load({application, rabbit, lists:keystore(modules, 1, Keys, {modules, Modules})})

@@ -1,19 +1,20 @@
 %% Keeps a stale replica, that of a quorum queue which was deleted while this broker was away, out of the queue that has
 %% taken its name. Raft would take the two for one, and the longer log would win.
 %%
-%% - At a boot, it is archived before RabbitMQ starts the queues. RabbitMQ then makes an empty one, as for any queue
-%%   that was declared in this broker's absence.
+%% - At a boot, a replica that may be stale is *held*: RabbitMQ cannot start it. It is released if its fellows vouch for
+%%   it, and retired once its queue runs without it (rmqcluster_stale_custody.erl). Until then, parts/down_parts.erl
+%%   reports it.
 %% - While this broker is cut off from a majority, which could delete queues, its replicas are *paused*. They could
-%%   commit nothing anyway. Each goes on as soon as another member vouches for it, and a stale one is replaced. The same
-%%   happens when the broker wakes from a long freeze.
-%% - One that has run beside the new queue has *diverged*. It may have voted, so it is only stopped, and
-%%   parts/down_parts.erl reports it. The lease holder removes it from the queue before it makes a new one.
+%%   commit nothing anyway. Each goes on as soon as another member has answered, or is held. The same happens when the
+%%   broker wakes from a long freeze.
+%% - One that has run beside the new queue has *diverged*. It is held too, but left to the lease holder, so that the
+%%   operator learns of it.
 %%
 %% rmqcluster_stale_evidence.erl tells which replicas are stale. Without evidence, a replica runs.
 -module(rmqcluster_stale).
--export([before_recovery/0]).
+-export([before_recovery/0, keep/2]).
 
--rabbit_boot_step({rmqcluster_stale, [{description, "archive the replicas of deleted queues"},
+-rabbit_boot_step({rmqcluster_stale, [{description, "hold the replicas of deleted queues"},
     {mfa, {rmqcluster_stale, before_recovery, []}}, {requires, core_initialized}, {enables, recovery}]}).
 
 boot_answer_ms() -> 30000.
@@ -21,6 +22,7 @@ answer_ms() -> 5000.
 epmd_answer_ms() -> 500.
 first_interval_ms() -> 250.  % between two checks; it doubles, and begins again when a member returns
 patient_interval_ms() -> 8000.  % from here on, no replica waits for a linked member that does not answer
+holding_interval_ms() -> 2000.  % at most, while a replica is held
 longest_interval_ms() -> 3600000.
 frozen_ms() -> 10000.  % longer than a stall that costs only the wait, and shorter than the grace period
 notes_max() -> 20.
@@ -31,11 +33,22 @@ before_recovery() ->
         whereis(rmqcluster_stale) =:= undefined andalso proc_lib:start(erlang, apply, [fun start/0, []]),
         %% Ra may still be writing the recovered log into the replicas' directories.
         _ = (catch ra_log_segment_writer:await(ra_log_segment_writer)),
-        {Findings, _} = rmqcluster_stale_evidence:survey(linked(rabbit_nodes:list_members()), boot_answer_ms()),
-        archive([{RaName, UId} || {RaName, UId, {stale, _, _}} <- Findings])
+        {Findings, _} = rmqcluster_stale_evidence:survey(linked(rabbit_nodes:list_members()), [], boot_answer_ms()),
+        hold([{RaName, UId} || {RaName, UId, {_, _}} <- Findings]),
+        retire([{RaName, UId} || {RaName, UId, {_, true}} <- Findings], boot_answer_ms()),
+        report_held()
     end, ok),
     _ = (catch rmqcluster_stale ! booting),
     ok.
+
+%% Ends a hold by the operator's word: this member's replica becomes the queue's only one, and the others are retired.
+keep(VHost, Name) ->
+    {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
+    {RaName, _} = amqqueue:get_pid(Queue),
+    case [Replica || {Held, _} = Replica <- rmqcluster_stale_custody:held(), Held =:= RaName] of
+        [] -> {error, this_member_holds_no_replica_of_that_queue};
+        [Replica] -> rmqcluster_stale_custody:keep(Replica), report_held()
+    end.
 
 start() ->
     register(rmqcluster_stale, self()),
@@ -43,8 +56,9 @@ start() ->
     ok = net_kernel:monitor_nodes(true),
     process_flag(priority, high),  % a broker that was frozen has only until its links are made again
     spawn_opt(fun report_freezes/0, [link, {priority, high}]),
+    spawn_link(fun rmqcluster_stale_recorder:run/0),
     proc_lib:init_ack(ok),
-    watch(#{members => [], lost => [], paused => #{}}, first_interval_ms()).
+    watch(#{members => [], lost => [], paused => #{}, diverged => []}, first_interval_ms()).
 
 %% Tells the watcher when the broker has stood still. Its links would show that too late: they break one by one, and the
 %% first may be back before the last has gone.
@@ -55,7 +69,8 @@ report_freezes() ->
     report_freezes().
 
 %% Follows the links to other members, and checks the replicas after each return. The state has the cluster's `members`,
-%% those whose link was `lost` and that have not answered since, and the process of each `paused` replica by its name.
+%% those whose link was `lost` and that have not answered since, the process of each `paused` replica by its name, and
+%% the replicas that have `diverged`.
 watch(#{members := Members} = State, IntervalMs) ->
     receive
         {nodedown, Node} -> miss([Node], State, IntervalMs);
@@ -63,13 +78,19 @@ watch(#{members := Members} = State, IntervalMs) ->
         {nodeup, _} -> watch(State, 0);
         booting -> watch(State, 0);
         _LateReply -> watch(State, IntervalMs)
-    after IntervalMs ->
+    after wait_ms(IntervalMs) ->
         IsPatient = IntervalMs < patient_interval_ms(),
         NextMs = min(max(2 * IntervalMs, first_interval_ms()), longest_interval_ms()),
         case rabbit_boot_state:get() of
             ready -> watch(check_or_give_up(State, IsPatient), NextMs);
             _ -> watch(resume_all(State#{lost := []}), 1000)
         end
+    end.
+
+wait_ms(IntervalMs) ->
+    case map_size(application:get_env(rmqcluster, diverged, #{})) of
+        0 -> IntervalMs;
+        _ -> min(IntervalMs, holding_interval_ms())
     end.
 
 %% Counts these members as lost, and goes on watching.
@@ -132,37 +153,46 @@ check(#{members := Known, paused := Paused} = State, IsPatient) ->
 
 %% Asks these members in a process of its own, and gives way to any sign of a cut: a pause must not wait for answers.
 survey(Peers) ->
-    {Pid, Monitor} = spawn_monitor(fun() -> exit({surveyed, rmqcluster_stale_evidence:survey(Peers, answer_ms())}) end),
+    Held = proplists:get_keys(rmqcluster_stale_custody:held()),
+    Survey = fun() -> exit({surveyed, rmqcluster_stale_evidence:survey(Peers, Held, answer_ms())}) end,
+    {Pid, Monitor} = spawn_monitor(Survey),
     receive
         {'DOWN', Monitor, _, _, Reason} -> {surveyed, Result} = Reason, Result;
         Sign when Sign =:= woken; element(1, Sign) =:= nodedown -> exit(Pid, kill), self() ! Sign, interrupted
     end.
 
 %% Lets each replica go on, wait or stop, and returns the new state.
-act(Findings, Heard, #{members := Members, lost := Lost, paused := Paused} = State, IsPatient) ->
-    Decided = [{decide(Finding, State, Heard), RaName, UId} || {RaName, UId, _} = Finding <- Findings],
+act(Findings, Heard, #{members := Members, lost := Lost, paused := Paused, diverged := Known} = State, IsPatient) ->
+    Held = rmqcluster_stale_custody:held(),
+    Decided = [{decide(Finding, Held, State, Heard), RaName, UId} || {RaName, UId, _} = Finding <- Findings],
     Chosen = fun(Decision) -> [{RaName, UId} || {Made, RaName, UId} <- Decided, Made =:= Decision] end,
     resume(maps:without([RaName || {Decision, RaName, _} <- Decided, Decision =/= run], Paused)),
-    Diverged = Chosen(stop) ++ Chosen(report) ++ still_diverged(Findings),
-    application:set_env(rmqcluster, diverged, maps:from_list(Diverged)),
-    [stop_diverged(RaName, UId) || {RaName, UId} <- Chosen(stop)],
-    replace(Chosen(replace)),
-    archive(of_deleted_queues(Chosen(look_up))),
+    hold(Chosen(hold) ++ Chosen(stop)),
+    [note(trouble, "stopped the replica of the ~ts, which has the log of a deleted queue of that name", [label(UId)])
+        || {_, UId} <- Chosen(stop)],
+    [attempt(fun() -> rmqcluster_stale_custody:release(Replica) end, ok) || Replica <- Chosen(release)],
+    Diverged = Chosen(stop) ++ [Replica || Replica <- Known -- Chosen(release), lists:member(Replica, Held)],
+    retire([{RaName, UId} || {RaName, UId, {_, true}} <- Findings] -- Diverged, answer_ms()),
+    report_held(),
+    set_aside(fun rmqcluster_stale_custody:archive/1, of_deleted_queues(Chosen(look_up)), infinity),
     %% A queue that has a record but no other replica may have been declared again just now. The next check will tell.
     Waiting = proplists:get_keys(Chosen(wait) ++ [Replica || IsPatient, Replica <- Chosen(look_up)]),
     resume(maps:without(Waiting, maps:with(proplists:get_keys(Chosen(look_up)), Paused))),
-    State#{lost := [Node || Node <- Lost -- Heard, lists:member(Node, Members)], paused := maps:with(Waiting, Paused)}.
+    State#{lost := [Node || Node <- Lost -- Heard, lists:member(Node, Members)], paused := maps:with(Waiting, Paused),
+        diverged := Diverged}.
 
 %% Returns what to do with a replica. Heard has the members whose answer is in, or no longer waited for.
-decide({RaName, UId, Verdict}, #{lost := Lost, paused := Paused}, Heard) ->
+decide({RaName, UId, Verdict}, Held, #{lost := Lost, paused := Paused}, Heard) ->
     Pid = whereis(RaName),
     IsPaused = is_pid(Pid) andalso maps:get(RaName, Paused, none) =:= Pid,
-    IsSilent = (IsPaused orelse Pid =:= undefined) andalso not is_diverged(RaName, UId),
+    IsHeld = lists:member({RaName, UId}, Held),
     case Verdict of
-        {stale, _, _} when IsSilent -> replace;
-        %% Only a log that is certainly another is worth the queue's majority.
-        {stale, Evidence, HasMajority} when HasMajority; Evidence =:= other_log -> stop;
-        {stale, _, _} -> report;
+        current when IsHeld -> release;
+        alone when IsHeld -> look_up;
+        _ when IsHeld -> leave;
+        {stale, _} when IsPaused; Pid =:= undefined -> hold;
+        {stale, _} -> stop;
+        {doubtful, _} when IsPaused -> hold;
         _ when not IsPaused -> run;
         _ ->
             %% A member that was cut off together with this one knows no more than it.
@@ -174,73 +204,31 @@ decide({RaName, UId, Verdict}, #{lost := Lost, paused := Paused}, Heard) ->
             end
     end.
 
-%% A replica counts as diverged for as long as it exists, also while the members with the evidence are away.
-still_diverged(Findings) -> [{RaName, UId} || {RaName, UId, _} <- Findings, is_diverged(RaName, UId)].
+hold(Replicas) -> [attempt(fun() -> rmqcluster_stale_custody:hold(Replica) end, ok) || Replica <- Replicas].
 
-is_diverged(RaName, UId) -> maps:get(RaName, application:get_env(rmqcluster, diverged, #{}), none) =:= UId.
-
-stop_diverged(RaName, UId) ->
-    is_pid(whereis(RaName)) andalso is_registered(RaName, UId) andalso begin
-        ok = ra:stop_server(quorum_queues, {RaName, node()}),
-        note(trouble, "stopped the replica of the ~ts, which has the log of a deleted queue of that name",
-            [rabbit_misc:rs(rmqcluster_stale_evidence:resource(UId))])
-    end.
+%% Tells parts/down_parts.erl which replicas are held.
+report_held() -> application:set_env(rmqcluster, diverged, maps:from_list(rmqcluster_stale_custody:held())).
 
 %% Returns those of the replicas whose queue the metadata store no longer has. Left running, they would take over the
 %% next queue of their name.
 of_deleted_queues(Replicas) ->
-    [Replica || Replicas =/= [], has_current_metadata(), {_, UId} = Replica <- Replicas,
-        quorum_queue(rmqcluster_stale_evidence:resource(UId)) =:= []].
+    [Replica || Replicas =/= [], rmqcluster_stale_evidence:has_current_metadata(), {_, UId} = Replica <- Replicas,
+        rmqcluster_stale_evidence:quorum_queue(rmqcluster_stale_evidence:resource(UId)) =:= []].
 
-%% Waits until Khepri has caught up, and fails if it does not. Returns false on Mnesia, which cannot tell.
-has_current_metadata() ->
-    rabbit_khepri:is_enabled() andalso begin
-        Store = rabbit_khepri:get_store_id(),
-        %% The fence asks only the leader, and a broker that has led before the cut may still take itself for that.
-        {ok, _, _} = ra:consistent_query({Store, node()}, {erlang, is_tuple, []}, answer_ms()),
-        ok = khepri:fence(Store, answer_ms()),
-        true
-    end.
+%% Retires those of the replicas that are held, for up to WithinMs. The rest is left to the next check.
+retire(Replicas, WithinMs) ->
+    Held = rmqcluster_stale_custody:held(),
+    set_aside(fun rmqcluster_stale_custody:retire/1, [Replica || Replica <- Replicas, lists:member(Replica, Held)],
+        erlang:monotonic_time(millisecond) + WithinMs).
 
-%% Archives these replicas of a running broker, and starts an empty one for each queue that expects one here. If that
-%% start fails, the lease holder finds the replica stopped, and rebuilds it.
-replace([]) -> ok;
-replace(Replicas) ->
-    Resources = archive(Replicas),
-    attempt(fun() ->
-        [rabbit_quorum_queue:recover(amqqueue:get_vhost(Queue), [Queue]) || has_current_metadata(),
-            Resource <- Resources, Queue <- quorum_queue(Resource), rabbit_quorum_queue:is_recoverable(Queue)]
-    end, ok).
+%% Calls Move with each replica until the deadline, and notes where their files went.
+set_aside(Move, Replicas, Deadline) ->
+    Moved = [Done || {_, UId} = Replica <- Replicas, erlang:monotonic_time(millisecond) < Deadline,
+        Done <- attempt(fun() -> Label = label(UId), [{Label, Move(Replica)}] end, [])],
+    [note(cleanup, "archived ~b of its replicas, which their queues no longer know, such as that of the ~ts, in ~ts",
+        [length(Moved), Label, Directory]) || [{Label, Directory} | _] <- [Moved]].
 
-%% Returns a list with the record of this quorum queue, or []. It asks the store itself, because RabbitMQ's cache reads
-%% as empty while it is being rebuilt.
-quorum_queue(Resource) ->
-    case rabbit_khepri:get(rabbit_db_queue:khepri_queue_path(Resource)) of
-        {ok, Queue} -> [Queue || Queue =/= undefined, amqqueue:get_type(Queue) =:= rabbit_quorum_queue];
-        {error, {khepri, node_not_found, _}} -> []
-    end.
-
-%% Moves the files of these replicas aside, and makes Ra forget them. Returns the names of their queues.
-archive([]) -> [];
-archive(Replicas) ->
-    Kept = filename:join(rabbit:data_dir(), "kept-replicas"),
-    Archive = fun(RaName, UId) ->
-        Resource = rmqcluster_stale_evidence:resource(UId),
-        ok = ra:stop_server(quorum_queues, {RaName, node()}),
-        ok = filelib:ensure_path(Kept),
-        ok = file:rename(ra_env:server_data_dir(quorum_queues, UId), filename:join(Kept, UId)),
-        ok = ra:force_delete_server(quorum_queues, {RaName, node()}),
-        [Resource]
-    end,
-    Resources = [Resource || {RaName, UId} <- Replicas, is_registered(RaName, UId),
-        Resource <- attempt(fun() -> Archive(RaName, UId) end, [])],
-    Resources =/= [] andalso note(cleanup,
-        "archived ~b of its replicas, whose queues were deleted in its absence, such as the ~ts, in ~ts",
-        [length(Resources), rabbit_misc:rs(hd(Resources)), Kept]),
-    Resources.
-
-%% Tells whether the name still belongs to this replica: a client may have declared it again since the survey.
-is_registered(RaName, UId) -> ra_directory:uid_of(quorum_queues, RaName) =:= UId.
+label(UId) -> rabbit_misc:rs(rmqcluster_stale_evidence:resource(UId)).
 
 %% Returns the nodes of the replica's group, or [] if it has not learnt them yet.
 group(RaName) -> [Node || [_ | _] = Servers <- [ra_leaderboard:lookup_members(RaName)], {_, Node} <- Servers].
