@@ -54,3 +54,10 @@ def test_it_is_only_named_unless_the_others_can_replace_it(changes):
     assert not repairs.diagnose(o.queues)
     assert any(f"{part_faults.DIVERGED} and is NOT REBUILT" in str(note) for note in notes_of(o))
     assert status_of(o).verdict == "degraded"
+
+
+def test_if_two_replicas_are_held_against_each_other_the_operator_is_asked():
+    facts = without(C, leader=None, online=frozenset(), caught_up=frozenset())
+    o = seeing((B, facts), (C, facts))
+    assert not repairs.diagnose(o.queues)
+    assert "other members; if they are lost, see" in str(notes_of(o))

@@ -19,7 +19,10 @@ from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 LABEL_CHARACTERS = 120  # a note is cut off at 400 characters, which must leave room for the command at its end
 ADMITTING_CLIENTS = (PartKind.VHOST, PartKind.LISTENER)  # while one of these is down, clients are refused
 CRASHING = "a replica keeps crashing"
-DIVERGED = "a replica has the log of a deleted queue"
+DIVERGED = "a replica may have the log of a deleted queue"
+_SETTLE_DIVERGED = (
+    'start the queue\'s other members; if they are lost, see "A replica of a deleted queue returns" in docs/repairs.md'
+)
 # Halts the Erlang VM after half a second, so that the answer gets out first. It does not flush, because that
 # could wait for the very file that hangs.
 HALT_SOON = "timer:apply_after(500, erlang, halt, [0, [{flush, false}]])"
@@ -148,7 +151,8 @@ def _not_rebuilt(report: QueueReport) -> Iterator[QueueNote]:
             blocked.setdefault((fault, obstacle), []).append(replica)
     for (fault, obstacle), replicas in sorted(blocked.items()):
         log_advice = Advice("delete none of its files; look for the cause: ", _logs(replicas))
-        yield QueueNote(f"{fault} and is NOT REBUILT, as {obstacle}: {_first(replicas)}", log_advice)
+        advice = _SETTLE_DIVERGED if fault == DIVERGED else log_advice
+        yield QueueNote(f"{fault} and is NOT REBUILT, as {obstacle}: {_first(replicas)}", advice)
 
 
 def _recoveries(starting: list[DownPart], has_older_member: bool) -> Iterator[QueueNote]:
