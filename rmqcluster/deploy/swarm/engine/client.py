@@ -9,7 +9,7 @@ import json
 import shutil
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from typing import Any
 
@@ -323,6 +323,8 @@ class Engine:
         with docker_errors():
             specs = [service["Spec"] for service in self.api.services()]
             container_tasks = self.api.tasks(filters={"runtime": "attachment"})
+        local_containers = {}
+        with suppress(Missing), docker_errors():  # it may have gone since it was listed
             local_containers = self.api.inspect_network(network).get("Containers") or {}
         guests = [
             NetworkGuest(spec["Name"], aliases=aliases)
@@ -339,8 +341,15 @@ class Engine:
         return sorted(guests, key=str)
 
     def remove_network(self, network: str) -> None:
-        with docker_errors():
-            self.api.remove_network(network)
+        """Remove the network with this id. Raises InUse, or Missing if it is gone or about to go."""
+        try:
+            with docker_errors():
+                self.api.remove_network(network)
+        except EngineUnavailable as error:
+            # A removed network is listed until its last container has stopped. Removing it again gives HTTP 500 then.
+            if f"network {network} not found" in str(error):
+                raise Missing(str(error)) from error
+            raise
 
     def image(self, name: str) -> Image | None:
         """Return the image's id and its digests in registries, or None if this host does not have the image."""

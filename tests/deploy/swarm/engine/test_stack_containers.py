@@ -409,6 +409,28 @@ def test_down_names_who_else_is_on_the_network(server: EngineServer, engine: Eng
     assert server.changes == ["DELETE /networks/unused"]
 
 
+def test_down_waits_for_a_network_that_is_removed_but_still_listed(
+    server: EngineServer, engine: Engine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So it is on Docker 20.10 while the container of a service that has just been removed stops on this host."""
+    monkeypatch.setattr(acts, "POLL_SECONDS", 0.01)
+    server.answers |= {
+        "GET /secrets": (200, [{"ID": "s1", "Spec": {"Name": "fog_s"}}]),
+        "DELETE /secrets/s1": (204, b""),
+        "GET /networks": lambda: (200, [{"Id": "n1"}] if len(server.changes) < 3 else []),
+        "GET /networks/n1": (200, {}),
+        "DELETE /networks/n1": lambda: (500, {"message": "network n1 not found"}) if server.changes[1:] else (200, {}),
+    }
+
+    down(engine)
+
+    assert server.changes == [*["DELETE /networks/n1"] * 3, "DELETE /secrets/s1"]
+
+
+def test_a_network_that_has_gone_since_it_was_listed_has_no_guests(engine: Engine) -> None:
+    assert engine.guests("n1", "fog") == []
+
+
 def test_down_does_not_wait_for_a_lost_host(server: EngineServer, engine: Engine) -> None:
     """Containers of a host that is down are told and not waited for: nobody knows when it is back."""
     server.answers |= {
