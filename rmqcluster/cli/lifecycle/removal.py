@@ -50,6 +50,7 @@ def down(target: ClusterTarget, options: RunOptions) -> int:
         from rmqcluster.cli.swarm.group import warn_of_guests, warn_of_unfinished_rotation
 
         stack = as_stack(target, STOP_ON_HOSTS)
+        stack.require_ownership(stack.inside.engine)
         warn_of_unfinished_rotation(stack)
         warn_of_guests(stack)
     losses = _stop_losses(target) if options.is_plan_read else []
@@ -82,6 +83,7 @@ def clean(target: ClusterTarget, name: str | None, options: RunOptions) -> int:
         confirmation = TypedName(f"Type {DEMO_NAME} to continue", DEMO_NAME, name, f"--name {DEMO_NAME}")
     else:
         stack = as_stack(target, f"{STOP_ON_HOSTS}  and then remove RabbitMQ's data directory, RABBITMQ_MNESIA_BASE")
+        stack.require_ownership(stack.inside.engine, of_volumes=True)
         confirmation = TypedName("Type the stack's name to continue", stack.stack, name, "--name NAME")
     outcome = {"target": target.name, "deployed": _is_deployed(target), "removes_data": True, "done": False}
     plan = Printout(f"This removes {target.name} and ALL ITS DATA: queues, messages, Redis, PostgreSQL.", outcome)

@@ -92,7 +92,7 @@ def examine(target: StackTarget, *, before_build: bool) -> tuple[CheckResult, in
     being checked.
     """
     with place(target) as inside:
-        stack_project = group.project_to_deploy(target.directory)
+        stack_project = group.own_project(target, inside.engine)
         if before_build:
             stack = up.check(stack_project, inside.engine)
             findings = validation.without_image(stack_project, stack)
@@ -163,6 +163,7 @@ def run_app(
     modules = modules or app_context.django_project(stack_project, source, env_file, os.environ, say)
     edits = app_settings.edits(stack_project, modules, source, secrets, os.environ, env_file)
     with place(target) as inside:
+        group.refuse_takeover(target, stack_project, inside.engine)
         with waiting_for("the image", say) as progress:
             up.check(stack_project.having(edits), inside.engine)
             app_image.build(stack_project.having(edits), inside.engine, progress)
@@ -193,7 +194,8 @@ def roll_out(
     dotenv = target.dotenv
     with place(target) as inside:
         try:
-            stack_project = group.project_to_deploy(target.directory).having(edits)
+            as_written = group.own_project(target, inside.engine)
+            stack_project = as_written.having(edits)
             host_labels.offer(inside.engine, stack_project, options)
             prepared = up.prepare(stack_project, inside.engine)
             reclaimed, notes = (
@@ -208,6 +210,8 @@ def roll_out(
             return rollout.show(RolloutPlan(refusals=(str(error),)), options, unchanged="", where=_where(inside))
         # An empty command name means that the stack's lock is not taken.
         with stack_platform(inside, prepared, "" if options.only_plan else str(UP), say) as platform:
+            # Another directory may have deployed the stack while this command waited for an answer.
+            group.refuse_takeover(target, as_written, inside.engine)
             with waiting_for("the plan", say):
                 plan = deployment.plan(prepared, platform, inside, remove_leftovers=options.remove_leftovers)
                 secret_history = replaced_secrets.read(inside.engine, prepared, platform.observe())
@@ -309,6 +313,7 @@ def restart_members(target: StackTarget, options: PlanOptions) -> int:
     """
     with place(target) as inside:
         members = deployed_members(inside)
+        target.require_ownership(inside.engine)
         with stack_platform(inside, None, "", say) as platform, waiting_for("the plan", say):
             plan = Observer(platform).restart_plan()
         if options.only_plan:

@@ -21,9 +21,10 @@ from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
 from rmqcluster.cli.watch.status import status
 from rmqcluster.deploy.swarm.compose import stack_file
-from rmqcluster.deploy.swarm.deploy import acts, replaced_secrets, report, rotation, up
+from rmqcluster.deploy.swarm.deploy import acts, ownership, replaced_secrets, report, rotation, up
 from rmqcluster.deploy.swarm.deploy.health import health_report, settled_health
 from rmqcluster.deploy.swarm.deploy.inside import Inside
+from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.project import environment, gitignore
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.wanted import Project
@@ -68,6 +69,22 @@ def project_to_deploy(directory: Path) -> Project:
     for line in stack_project.warnings:
         say(f"warning: {line}", err=True)
     return stack_project
+
+
+def own_project(target: StackTarget, engine: Engine) -> Project:
+    """Return `project_to_deploy` for the target, after `refuse_takeover`."""
+    stack_project = project_to_deploy(target.directory)
+    refuse_takeover(target, stack_project, engine)
+    return stack_project
+
+
+def refuse_takeover(target: StackTarget, stack_project: Project, engine: Engine) -> None:
+    """Raise ConfigurationError if another directory has deployed the stack.
+
+    Naming the stack makes no difference here, because deploying would still replace its secrets.
+    """
+    if not engine.swarm_trouble():  # the checks of `up` report that, with its fix
+        ownership.require(engine, stack_project, target.dotenv)
 
 
 def ask(question: str, *, yes: bool) -> None:
@@ -144,6 +161,7 @@ def down(yes: bool) -> None:
         if not acts.is_there(inside.engine, inside.stack):
             say(f"stack {inside.stack} is not deployed: there is nothing to stop")
             return
+        target.require_ownership(inside.engine)
         warn_of_unfinished_rotation(target)
         warn_of_guests(target)
         ask(f"This stops stack {inside.stack}; its data stays. Continue?", yes=yes)
@@ -172,6 +190,7 @@ def clean(typed: str | None) -> int:
     """Remove the stack and its volumes on all hosts: every message and every row is lost."""
     target = stack_target()
     with place(target) as inside:
+        target.require_ownership(inside.engine, of_volumes=True)
         if typed is None:
             say(
                 f"This removes stack {inside.stack} and ALL ITS DATA on all hosts: queues, messages, Redis, PostgreSQL."

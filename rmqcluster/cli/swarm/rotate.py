@@ -10,7 +10,7 @@ from dataclasses import replace
 from rmqcluster.base.commands import UP
 from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
 from rmqcluster.cli.swarm.changes import agree_to_returning, roll_out
-from rmqcluster.cli.swarm.group import place, project_to_deploy, stack_target, swarm
+from rmqcluster.cli.swarm.group import own_project, place, stack_target, swarm
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.deploy.rollout.model import Consent
 from rmqcluster.deploy.rollout.questions import Observer
@@ -46,7 +46,7 @@ def rotate_secrets(target: StackTarget, names: tuple[str, ...], everything: bool
     edits = dict[str, str]()
     with place(target) as inside:
         deployed_members(inside)  # raises if the stack has none
-        stack_project = project_to_deploy(target.directory)
+        stack_project = own_project(target, inside.engine)
         if CERTIFICATES in names or AUTHORITY in names:
             tls.refuse_unless_generated(stack_project)
         variables = chosen(names, rotation.variables(stack_project), everything=everything)

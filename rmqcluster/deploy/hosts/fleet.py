@@ -17,6 +17,7 @@ from rmqcluster.deploy.hosts.project import CLUSTER_ID, HostsProject, destinatio
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.relocation import copies
 from rmqcluster.deploy.rollout.background import repeating
+from rmqcluster.deploy.rollout.model import COOKIE
 from rmqcluster.errors import CommandFailed, ConfigurationError, PlatformUnavailable
 
 Result = TypeVar("Result")
@@ -170,6 +171,12 @@ class HostFleet(ExitStack):
     def _facts_of(self, host: SshHost) -> HostFacts:
         facts = HostFacts.from_json(host.call("facts", self._identity_at(host.destination)))
         is_in_use = facts.is_installed or facts.has_data
+        cookies = {facts.settings.get(COOKIE), self.project.variables.get(COOKIE)} - {None, ""}
+        if facts.is_installed and not facts.cluster.cluster_id and len(cookies) > 1:
+            raise CommandFailed(
+                f"{host.destination} was installed by hand, and belongs to a cluster with another {COOKIE}. "
+                f"To take it over, use its .env (docs/hosts.md). Otherwise correct {HOSTS_VARIABLE}"
+            )
         if facts.cluster.cluster_id in ("", self.project.cluster_id):
             return facts
         if is_in_use:

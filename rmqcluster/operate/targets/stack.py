@@ -1,16 +1,17 @@
 """The target for a stack on Docker Swarm. It uses the Docker engine of this host, which must be a Swarm manager."""
 
 import os
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from rmqcluster.base.commands import Command, shell_word
 from rmqcluster.base.hosting import Hosting
+from rmqcluster.deploy.swarm.deploy import ownership
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.deploy.swarm.facts import MEMBERS
+from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable
 from rmqcluster.deploy.swarm.project import wanted
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from rmqcluster.operate.messages.requests import Operator
     from rmqcluster.operate.targets.request_container import MemberContainer
     from rmqcluster.operate.targets.requests import Answer, Request
+
+OWNERSHIP_SECONDS = 3.0  # how long a command that needs no Swarm waits for it to tell whose stack this is
 
 
 class StackTarget(ClusterTarget):
@@ -110,6 +113,30 @@ class StackTarget(ClusterTarget):
 
     @cached_property
     def inside(self) -> Inside:
-        """The means of running programs in the stack's containers. Raises EngineUnavailable."""
+        """The means of running programs in the stack's containers. Raises EngineUnavailable.
+
+        Raises ConfigurationError if the stack was chosen by the directory of another cluster. That is left open while
+        Swarm has no leader, because the members on this host have to be repairable then.
+        """
         stack = self.stack
-        return self.enter_context(Inside(self.enter_context(closing(Engine(os.environ))), stack))
+        engine = self.enter_context(closing(Engine(os.environ)))
+        if not self.is_chosen_by_name:
+            with suppress(EngineUnavailable), engine.answering_within(OWNERSHIP_SECONDS):
+                ownership.require(engine, self.project, self.dotenv)
+        return self.enter_context(Inside(engine, stack))
+
+    @property
+    def is_chosen_by_name(self) -> bool:
+        """Whether the operator has asked for the stack of this name, whichever directory deployed it."""
+        return self._choice.name is not None
+
+    def require_ownership(self, engine: Engine, *, of_volumes: bool = False) -> None:
+        """Raise ConfigurationError if the stack was chosen by the directory of another cluster.
+
+        With `of_volumes`, that also holds for a stack that is down. Raises EngineUnavailable if Swarm does not answer.
+        """
+        if self.is_chosen_by_name:
+            return
+        ownership.require(engine, self.project, self.dotenv)
+        if of_volumes:
+            ownership.require_volumes(engine, self.project, self.dotenv)

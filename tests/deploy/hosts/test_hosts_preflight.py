@@ -4,10 +4,12 @@ import shutil
 
 import pytest
 
+from rmqcluster.cli.main import run
 from rmqcluster.deploy.hosts import firewall, layout, preflight
 from rmqcluster.deploy.hosts.facts import UnitState
 from rmqcluster.deploy.rollout.model import COOKIE
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.operate.targets.over_ssh import SshTarget
 from tests.deploy.hosts.mock_hosts import THREE, serving
 
 
@@ -81,6 +83,22 @@ def test_a_takeover_with_other_secrets_or_without_a_file(site):
 
     assert "runs with another MQ_ADMIN_PASS" in site.refusals()
     assert "would lose /etc/rabbitmq/enabled_plugins" in site.refusals()
+
+
+@pytest.mark.parametrize("words", ["down --yes", "restart --yes", "replace 2 --yes"])
+def test_hosts_that_were_installed_by_hand_obey_no_directory_with_another_cookie(site, monkeypatch, capsys, words):
+    for name in THREE:
+        for record in (layout.START_RECORD, layout.CLUSTER_RECORD):
+            site.hosts[name].path(record).unlink()
+    site.set(**{COOKIE: "of another init"})
+    site.close()
+    monkeypatch.chdir(site.directory)
+    monkeypatch.setattr(SshTarget, "fleet", lambda _: site.new_fleet())
+
+    assert run(words.split()) != 0
+
+    assert f"mq1 was installed by hand, and belongs to a cluster with another {COOKIE}" in capsys.readouterr().err
+    assert not any(site.hosts[name].units[layout.UNIT].is_stopped for name in THREE)
 
 
 def test_a_takeover_of_settings_that_systemd_reads_differently(site):

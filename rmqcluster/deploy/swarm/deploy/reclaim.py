@@ -12,10 +12,10 @@ import shlex
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
-from rmqcluster.base.commands import RECLAIM, UP, Command
+from rmqcluster.base.commands import RECLAIM, UP, Command, Here, shell_word
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.strict_json import parse_json
@@ -26,11 +26,12 @@ from rmqcluster.deploy.swarm.deploy.inside import POSTGRES
 from rmqcluster.deploy.swarm.deploy.up import Prepared
 from rmqcluster.deploy.swarm.engine import containers, volume_files
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable
+from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Node
 from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.errors import CommandFailed, ConfigurationError
 
+BESIDE_IT = "For a second cluster, give STACK and NETWORK other names in this .env (docs/own-stack.md)."
 # This needs no old password, because PostgreSQL trusts its own Unix socket. Its container has the new one as a
 # secret.
 _SET_PASSWORD = (
@@ -56,24 +57,34 @@ def member_volumes(engine: Engine, prepared: Prepared) -> Iterator[MemberVolume]
     Each volume is looked for on every host where its member may run.
     """
     stack = prepared.project.stack
-    own_node = engine.my_node()
-    for node in sorted(engine.nodes(), key=lambda node: node.id != own_node):
+    for node in nearest_first(engine):
         for member in stack_file.brokers(prepared.stack):
             service = prepared.stack["services"][member]
             constraints = (service["deploy"].get("placement") or {}).get("constraints") or ()
             volume = image_facts.member_volume(stack, prepared.stack, member)
             if volume is None or not preflight.fulfils(node, constraints):
                 continue
-            place = f"{volume} on {node.name}"
-            read = partial(volume_files.read, engine, stack, service["image"], node, volume)
-            try:
-                content = read((COOKIE_FILE, KEYRING_FILE))
-            except EngineUnavailable as error:
-                yield MemberVolume(place, trouble=str(error))
-                continue
-            if cookies := content.decode("ascii", "replace").split():
-                read_marker = partial(read, [f"mnesia/rmqcluster/rabbit@{member}/marker.json"])
-                yield MemberVolume(place, tuple(map(Secret, cookies)), member=member, read_marker=read_marker)
+            if found := read_volume(engine, stack, service["image"], node, member, volume):
+                yield found
+
+
+def nearest_first(engine: Engine) -> list[Node]:
+    """Return the Swarm's hosts, beginning with this one, whose volumes are the quickest to read."""
+    own_node = engine.my_node()
+    return sorted(engine.nodes(), key=lambda node: node.id != own_node)
+
+
+def read_volume(engine: Engine, stack: str, image: str, node: Node, member: str, volume: str) -> MemberVolume | None:
+    """Read a member's volume on one host, by a job in `image`. Return None if it is missing or has no cookie."""
+    place = f"{volume} on {node.name}"
+    read = partial(volume_files.read, engine, stack, image, node, volume)
+    try:
+        content = read((COOKIE_FILE, KEYRING_FILE))
+    except EngineUnavailable as error:
+        return MemberVolume(place, trouble=str(error))
+    cookies = tuple(map(Secret, content.decode("ascii", "replace").split()))
+    read_marker = partial(read, [f"mnesia/rmqcluster/rabbit@{member}/marker.json"])
+    return MemberVolume(place, cookies, member=member, read_marker=read_marker) if cookies else None
 
 
 def refusal(engine: Engine, prepared: Prepared, deployed: Collection[str]) -> str | None:
@@ -85,27 +96,38 @@ def refusal(engine: Engine, prepared: Prepared, deployed: Collection[str]) -> st
     project = prepared.project
     if any(name in deployed for name in MEMBERS) or COOKIE not in project.secret_variables().values():
         return None
-    return mismatch(Secret(project.variables[COOKIE]), member_volumes(engine, prepared))
+    return mismatch(project.stack, Secret(project.variables[COOKIE]), member_volumes(engine, prepared))
 
 
-def mismatch(cookie: Secret, volumes: Iterable[MemberVolume]) -> str | None:
-    """Return a refusal if the volumes have cookies, but none has this one, otherwise None.
+def mismatch(stack: str, cookie: Secret, volumes: Iterable[MemberVolume]) -> str | None:
+    """Return a refusal if the volumes have cookies, but none has this one, otherwise None."""
+    places = foreign_places([cookie], volumes)
+    if not places:
+        return None
+    return (
+        f"{COOKIE} in .env is not the cookie of {', '.join(places)}. {BESIDE_IT} Otherwise put back the .env that this "
+        f"data was deployed with. If it is lost and the data is yours, enter your settings again (docs/lost-env.md), "
+        f"and keep all data with:  {RECLAIM}  To delete the data instead:  {clean_by_name(stack)}"
+    )
+
+
+def clean_by_name(stack: str) -> str:
+    """Return the command that removes this stack's data, whichever directory deployed it."""
+    return Command("clean").written_for(replace(Here.shell, option=f"--stack {shell_word(stack)}"))
+
+
+def foreign_places(cookies: Collection[Secret], volumes: Iterable[MemberVolume]) -> list[str]:
+    """Return the places of the volumes that have a cookie, unless one of them has one of these `cookies`.
 
     One volume that fits is enough: the others may have missed a rotation, which their supervisors can tell.
     """
     places = []
     for volume in volumes:
-        if cookie in volume.cookies:
-            return None
+        if any(cookie in volume.cookies for cookie in cookies):
+            return []
         if volume.cookies:
             places.append(volume.place)
-    if not places:
-        return None
-    return (
-        f"{COOKIE} in .env is not the cookie of {', '.join(places)}. Put back the .env that this data was deployed "
-        f"with. If it is lost and the data is yours, enter your settings again (docs/lost-env.md), and keep all data "
-        f"with:  {RECLAIM}  To delete the data instead:  {Command('clean')}"
-    )
+    return places
 
 
 def common_cookie(volumes: Sequence[MemberVolume]) -> Secret:

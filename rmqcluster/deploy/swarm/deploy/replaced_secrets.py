@@ -58,13 +58,29 @@ def read(engine: Engine, prepared: Prepared, deployment: Deployment) -> SecretHi
         wanted[AUTHORITY] = project.tls.trust[BROKER_ROLE].trusts
     rotating = deployment.intent.rotating
     arriving = {name for name, version in rotating.items() if version == deployment.fingerprints.get(name, "")}
-    record = specs.find_config(engine, _record_name(project.stack))
     services = [_held(engine, service) for service in engine.services(project.stack).values()]
-    recorded = specs.labels_of(record) if record else {}
+    recorded = recorded_versions(engine, project.stack)
     if services and prepared.applications is not None:
         passwords = {key: declared[key]["name"] for key in names if applications.is_password(key)}
         services = _with_brokers(services, passwords, engine.secrets(project.stack).keys() - recorded.keys())
     return compared(wanted, names, services, recorded, arriving)
+
+
+def recorded_versions(engine: Engine, stack: str) -> Mapping[str, str]:
+    """Return the versions that are recorded as replaced, each with the time at which that was found."""
+    config = specs.find_config(engine, _record_name(stack))
+    return specs.labels_of(config) if config else {}
+
+
+def of_services(engine: Engine, stack: str) -> set[str]:
+    """Return the versions that the stack's services have, and those that Swarm remembers them having."""
+    services = [_held(engine, service) for service in engine.services(stack).values()]
+    return {
+        version
+        for service in services
+        for versions in (*service.now.values(), *service.before.values())
+        for version in versions
+    }
 
 
 def _with_brokers(

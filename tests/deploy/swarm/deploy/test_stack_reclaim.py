@@ -13,12 +13,12 @@ def volumes(contents):
 
 @pytest.mark.parametrize("contents", [[], [""], ["n"], ["o", "n", "n"], ["oon"]])
 def test_new_stacks_and_unfinished_rotations_start(contents):
-    assert mismatch(Secret("n"), volumes(contents)) is None
+    assert mismatch("fog", Secret("n"), volumes(contents)) is None
 
 
 @pytest.mark.parametrize("contents", [["o"], ["", "o", "x"]])
 def test_volumes_of_another_env_file_are_refused(contents):
-    assert "up --reclaim-volumes" in mismatch(Secret("n"), volumes(contents))
+    assert "up --reclaim-volumes" in mismatch("fog", Secret("n"), volumes(contents))
 
 
 @pytest.mark.parametrize("contents", [["o"], ["x", "o", "o"], ["", "o", "oon"]])

@@ -38,6 +38,12 @@ class WholeSwarm(FakeSwarm):
     def api(self):
         return ApiWithSecrets(self)
 
+    def close(self):
+        pass
+
+    def answering_within(self, seconds):
+        return nullcontext()
+
     def swarm_trouble(self):
         return ""
 
