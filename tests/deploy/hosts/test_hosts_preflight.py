@@ -123,12 +123,12 @@ def test_a_member_is_replaced_only_after_the_operator_has_forgotten_it(site):
 
 
 def test_a_new_member_that_could_not_join_is_refused(fresh):
-    fresh.hosts["mq1"].blocked_ports = (15679,)
+    fresh.hosts["mq1"].blocked_ports = (15678,)
     fresh.hosts["mq3"].loopback_ports = (4369,)
 
     redis, epmd = fresh.refusals().splitlines()
 
-    assert redis.startswith("mq1: mq2, mq3 cannot reach its TCP ports 15679. Open them")
+    assert redis.startswith("mq1: mq2, mq3 cannot reach its TCP ports 15678. Open them")
     assert "epmd.socket listens only on loopback" in epmd
 
 
