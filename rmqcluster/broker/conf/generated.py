@@ -36,9 +36,9 @@ DEFAULT_VHOST = "default_vhost"
 _FOUNDING = f"{DEFAULT_VHOST} = {FOUNDING_VHOST}\n"
 _PAUSE_MINORITY = "cluster_partition_handling = pause_minority"
 _LOG = ("log.console = true", "log.console.level = info", "log.console.use_colors = off", "log.file = false")
-# These keys are left out while an existing cluster is being adopted, where they would lock out `guest` and add
-# replicas.
-_NEEDS_CONSENT = ("loopback_users.", "quorum_queue.")
+# These keys are left out while an existing cluster is being adopted, where they would lock out `guest`, add replicas
+# and change the type of new queues.
+_NEEDS_CONSENT = ("loopback_users.", "quorum_queue.", overrides.DEFAULT_QUEUE_TYPE)
 _MAX_REPLICAS = 3
 # How often RabbitMQ tries to add missing replicas. Its default of an hour is long for a queue whose first attempt
 # failed.
@@ -145,6 +145,9 @@ def _versioned(version: str | None, settings: Settings) -> list[str]:
     lines = []
     if numbers >= (4, 1):
         lines.append(f"quorum_queue.initial_cluster_size = {replicas}")
+    if numbers >= (4, 0) and "all" in settings.quorum_vhosts:
+        # A virtual host that is made by hand takes its default from here.
+        lines.append(f"{overrides.DEFAULT_QUEUE_TYPE} = quorum")
     if numbers >= (3, 13) and settings.transient_queues:
         lines.append(f"{overrides.TRANSIENT_QUEUES} = true")
     if numbers >= (3, 13) and settings.mqtt_quorum_sessions and settings.quorum_vhosts:

@@ -22,6 +22,7 @@ _GROUP = "quorum_queue.initial_cluster_size"
 RELAXED_CHECKS = "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration"
 TRANSIENT_QUEUES = "deprecated_features.permit.transient_nonexcl_queues"
 MQTT_QUEUE_TYPE = "mqtt.durable_queue_type"
+DEFAULT_QUEUE_TYPE = "default_queue_type"
 STATISTICS = "collect_statistics"
 # The generated keys that are only defaults. Each has a pattern for the values that the operator may set, and a
 # description of those values for the error message.
@@ -35,6 +36,7 @@ _DEFAULTS = {
     MQTT_QUEUE_TYPE: (r"classic|quorum|\$\(.+\)", "classic or quorum"),
     PROMETHEUS_LOGIN: ("true|false", "true or false"),
     **dict.fromkeys(PROMETHEUS_ADDRESSES, (r".+", "an IP address")),
+    DEFAULT_QUEUE_TYPE: (r".+", "a type of queue"),
     STATISTICS: ("none|coarse|fine", "none, coarse or fine"),
 }
 _PRINTED = "rmqcluster reads the broker's log and prints it (RMQCLUSTER_LOG chooses text or json); remove it"
@@ -64,7 +66,8 @@ def unset_in_words(key: str) -> str:
         return "follows RMQCLUSTER_HTTP_LOGIN"
     if key == "net_ticktime":
         return "follows RMQCLUSTER_PEER_TIMEOUT_SECONDS"
-    return "rmqcluster's default" if key in _DEFAULTS and key not in (TRANSIENT_QUEUES, MQTT_QUEUE_TYPE) else "not set"
+    is_optional = key in (TRANSIENT_QUEUES, MQTT_QUEUE_TYPE, DEFAULT_QUEUE_TYPE)
+    return "rmqcluster's default" if key in _DEFAULTS and not is_optional else "not set"
 
 
 def applied(operators: Iterable[ConfSetting], generated: str) -> str:

@@ -33,6 +33,7 @@ _RUNS_UP_TO: dict[str, Series] = {
     "keeping leaders on a slow link": NEWEST,
     "limiting the memory of a copy": NEWEST,
     "finding the replicas of deleted queues": NEWEST,
+    "choosing classic for queues that cannot be quorum queues": NEWEST,
     "checking an upgrade's requirements": NEWEST,
     "backing up and restoring messages": NEWEST,
     "moving messages inside the broker": NEWEST,

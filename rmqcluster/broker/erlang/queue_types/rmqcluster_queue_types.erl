@@ -1,0 +1,152 @@
+%% Keeps ordinary AMQP 0-9-1 programs working in a vhost whose default queue type is quorum. It is a channel
+%% interceptor, which a boot step registers before the broker accepts clients.
+%%
+%% A declaration that names no type gets the type of the existing queue, if there is one. A new queue becomes classic if
+%% a quorum queue would be refused, would behave differently, or would not fit into memory. rmqcluster_prefetch.erl
+%% handles global QoS. If anything here fails, RabbitMQ gets the client's method unchanged.
+-module(rmqcluster_queue_types).
+-behaviour(rabbit_channel_interceptor).
+-export([install/0, has_room/0]).
+-export([description/0, applies_to/0, init/1, intercept/3]).
+
+-rabbit_boot_step({rmqcluster_queue_types, [{description, "choose the types of queues that name none"},
+    {mfa, {rmqcluster_queue_types, install, []}}, {requires, core_initialized}, {enables, recovery}]}).
+
+-record('queue.declare', {ticket, queue, passive, durable, exclusive, auto_delete, nowait, arguments}).
+
+answer_ms() -> 1000.
+replica_bytes() -> 128 * 1024.  % the memory of an idle replica, as in operate/conversion/planner.py
+broker_bytes() -> 128 * 1024 * 1024.  % the memory of a broker without queues
+replicas_min() -> 100.  % so many always fit
+
+%% The boot step. It runs again whenever the application `rabbit` is started, which empties the registry.
+install() ->
+    try
+        %% Check first: a module that the registry rejects would crash it, and the broker with it.
+        true = lists:member({added_to_rabbit_registry, 2}, rabbit_channel_interceptor:module_info(exports)),
+        ok = rabbit_registry:register(channel_interceptor, <<"rmqcluster_queue_types">>, rmqcluster_queue_types)
+    catch _:Reason ->
+        logger:error("rmqcluster cannot choose the types of queues: ~0tP", [Reason, 14])
+    end.
+
+description() -> [{description, <<"Chooses the type of a queue whose declaration names none">>}].
+
+%% RabbitMQ passes every method to every interceptor. It uses this list only to refuse all channels if two interceptors
+%% name the same method, and the sharding plugin's names `queue.declare` and `basic.consume`.
+applies_to() -> [].
+
+init(Channel) -> catch rabbit_channel:get_vhost(Channel).
+
+intercept(Method, Content, VHost) when element(1, Method) =:= 'queue.declare'; element(1, Method) =:= 'basic.qos';
+        element(1, Method) =:= 'basic.consume' ->
+    try defaults_to_quorum(VHost) of
+        true -> {adapted(Method, VHost), Content};
+        false -> {Method, Content}
+    catch _:_ -> {Method, Content}  % The vhost is being deleted.
+    end;
+intercept(Method, Content, _) ->
+    {Method, Content}.
+
+adapted(Method, VHost) ->
+    try
+        case Method of
+            #'queue.declare'{} -> typed(Method, VHost);
+            _ -> rmqcluster_prefetch:adapted(Method, VHost)
+        end
+    catch _:Reason ->
+        logger:warning("rmqcluster leaves a client's ~ts as it is: ~0tP", [element(1, Method), Reason, 14]),
+        Method
+    end.
+
+defaults_to_quorum(VHost) ->
+    Arguments = rabbit_amqqueue:augment_declare_args(VHost, true, false, false, []),
+    rabbit_amqqueue:get_queue_type(Arguments) =:= rabbit_quorum_queue.
+
+%% Adds a type to a declaration, unless it names one or is to get the default. RabbitMQ itself makes a transient,
+%% exclusive or auto-delete queue classic.
+typed(#'queue.declare'{passive = false, durable = true, exclusive = false, auto_delete = false} = Method, VHost) ->
+    #'queue.declare'{queue = Name, arguments = Arguments} = Method,
+    case lists:keymember(<<"x-queue-type">>, 1, Arguments) of
+        true -> Method;
+        false ->
+            Resource = rabbit_misc:r(VHost, queue, binary:replace(Name, [<<"\n">>, <<"\r">>], <<>>, [global])),
+            Method#'queue.declare'{arguments = lists:keysort(1, additions(Resource, Arguments) ++ Arguments)}
+    end;
+typed(Method, _) ->
+    Method.
+
+%% Returns the arguments to add to the declaration of a durable queue.
+additions({resource, _, _, <<>>}, _) ->
+    type(<<"classic">>);  % The server cannot name a quorum queue.
+additions(Resource, Arguments) ->
+    case existing_type(Resource) of
+        none -> of_new_queue(Resource, Arguments);
+        rabbit_classic_queue -> type(<<"classic">>);
+        rabbit_stream_queue -> type(<<"stream">>);
+        _ -> []
+    end.
+
+type(Type) -> [{<<"x-queue-type">>, longstr, Type}].
+
+%% Returns the type of the queue with this name, or `none`. This member's copy of the metadata may lack a queue that has
+%% just been declared through another member, so it catches up before it answers `none`.
+existing_type(Resource) ->
+    case local_type(Resource) of
+        none ->
+            _ = (catch rabbit_khepri:is_enabled() andalso khepri:fence(rabbit_khepri:get_store_id(), answer_ms())),
+            local_type(Resource);
+        Type -> Type
+    end.
+
+local_type(Resource) ->
+    case rabbit_amqqueue:lookup(Resource) of
+        {ok, Queue} -> amqqueue:get_type(Queue);
+        {error, not_found} -> none
+    end.
+
+of_new_queue(Resource, Arguments) ->
+    Keys = [Key || {Key, _, _} <- Arguments],
+    case {refuses(rabbit_classic_queue, Keys), refuses(rabbit_quorum_queue, Keys)} of
+        {true, _} -> [];  % An argument such as x-delivery-limit shows that the client expects a quorum queue.
+        {false, true} -> type(<<"classic">>);
+        {false, false} -> of_either_type(Resource, Arguments)
+    end.
+
+%% Tells whether a queue of this type refuses one of these arguments. Those that no type knows are accepted by all.
+refuses(Type, Keys) ->
+    Foreign = rabbit_queue_type:arguments(queue_arguments) -- rabbit_queue_type:arguments(queue_arguments, Type),
+    lists:any(fun(Key) -> lists:member(Key, Foreign) end, Keys).
+
+%% Decides for a new queue whose arguments both types accept.
+of_either_type(Resource, Arguments) ->
+    Answers = erpc:multicall(rabbit_nodes:list_reachable(), rmqcluster_queue_types, has_room, [], answer_ms()),
+    %% Rolling update from 0.18.2: a member without this module would answer the next declaration with 406.
+    HasOlderMember = [Answer || {error, {exception, undef, _}} = Answer <- Answers] =/= [],
+    NeedsClassic = lists:any(fun works_differently/1, Arguments) orelse has_namesake(Resource),
+    IsFull = lists:member({ok, false}, Answers),
+    if
+        HasOlderMember -> [];
+        NeedsClassic -> type(<<"classic">>);
+        IsFull -> [{<<"x-rmqcluster-no-room">>, bool, true} | type(<<"classic">>)];  % `status` looks for this.
+        true -> []
+    end.
+
+%% Tells whether a quorum queue would accept this argument, and then lose messages that a classic one keeps.
+works_differently({<<"x-expires">>, _, _}) -> true;  % Declaring it again would not postpone its deletion.
+works_differently({<<"x-overflow">>, _, <<"reject-publish-dlx">>}) -> true;  % It would drop its oldest messages.
+works_differently(_) -> false.
+
+%% Tells whether a quorum queue of another vhost has the name that this one would have in Raft: `VHOST_NAME`.
+has_namesake({resource, VHost, _, Name}) ->
+    Joined = <<VHost/binary, "_", Name/binary>>,
+    lists:any(fun({At, _}) ->
+        <<OtherVHost:At/binary, "_", OtherName/binary>> = Joined,
+        local_type(rabbit_misc:r(OtherVHost, queue, OtherName)) =:= rabbit_quorum_queue
+    end, binary:matches(Joined, <<"_">>)).
+
+%% Tells whether another replica fits into this member's memory. Idle replicas may take half of what the broker can use
+%% before its alarm. The memory in use does not count: a passing backlog must not leave a queue with one copy for good.
+%% It fails early in a boot, which the caller takes for an unknown answer.
+has_room() ->
+    Fitting = (vm_memory_monitor:get_memory_limit() - broker_bytes()) / 2 / replica_bytes(),
+    ets:info(ra_state, size) + 1 =< max(replicas_min(), Fitting).
