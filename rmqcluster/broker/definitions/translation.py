@@ -16,6 +16,13 @@ REJECT = "reject-publish"
 REJECT_DLX = "reject-publish-dlx"
 # A quorum queue refuses these arguments. They are not compared when an existing one is declared again.
 CLASSIC_ARGUMENTS = ("x-max-priority", "x-queue-mode", "x-queue-version", "x-queue-master-locator")
+# A classic queue refuses these.
+QUORUM_ARGUMENTS = (
+    *("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size"),
+    *("x-max-in-memory-length", "x-max-in-memory-bytes"),
+)
+_NO_ROOM = "x-rmqcluster-no-room"  # marks a queue that became classic for lack of memory
+_EXPIRY = "declaring it again no longer postpones its expiry, which deletes it with its messages"
 _PRIORITY_MAX = 31  # the highest priority of a quorum queue, from RabbitMQ 4.3 on
 
 
@@ -24,10 +31,21 @@ def quorum_arguments(arguments: Row) -> dict[str, object]:
 
     All that it accepts are kept, even unknown ones, because clients' declarations have to match them.
     """
-    new_arguments = {key: value for key, value in arguments.items() if key not in CLASSIC_ARGUMENTS}
+    new_arguments = {key: value for key, value in arguments.items() if key not in (*CLASSIC_ARGUMENTS, _NO_ROOM)}
     if new_arguments.get("x-overflow") == REJECT_DLX:  # A quorum queue would treat it as drop-head.
         new_arguments["x-overflow"] = REJECT
     return new_arguments | {TYPE: QUORUM}
+
+
+def needs_classic(arguments: Row) -> bool:
+    """Tell whether a new queue with these arguments and no type has to be classic, although quorum is the default.
+
+    This is the rule for defined queues. `erlang/queue_types/` has it for those that clients declare.
+    """
+    if not arguments.keys().isdisjoint(QUORUM_ARGUMENTS):
+        return False
+    has_classic_argument = not arguments.keys().isdisjoint((*CLASSIC_ARGUMENTS, "x-expires"))
+    return has_classic_argument or arguments.get("x-overflow") == REJECT_DLX
 
 
 def setting(arguments: Row, policy: Row, key: str) -> object:
@@ -54,6 +72,8 @@ def lost_features(arguments: Row, policy: Row, version: str) -> Iterator[Concern
     if setting(arguments, policy, "overflow") == REJECT_DLX:
         text = f"a quorum queue has no {REJECT_DLX}: when full, it rejects a message without dead-lettering it"
         yield Concern(ConcernKind.OVERFLOW, text)
+    if "x-expires" in arguments:
+        yield Concern(ConcernKind.EXPIRES, _EXPIRY, "only consuming does")
 
 
 def differences(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
@@ -107,8 +127,7 @@ def _observed_with_settings(arguments: Row, policy: Row, version: str) -> Iterat
         text = "when full, it accepts a few messages beyond its limit, and then rejects until it is a fifth below it"
         yield Concern(ConcernKind.OVERFLOW, text)
     if limit(arguments, policy, "expires") is not None:
-        text = "declaring it again no longer postpones its expiry, which deletes it with its messages"
-        yield Concern(ConcernKind.EXPIRES, text, "only consuming does")
+        yield Concern(ConcernKind.EXPIRES, _EXPIRY, "only consuming does")
     if arguments.get("x-single-active-consumer"):
         takes_over = "" if is_older(version, "4.0.0") else ", and a consumer with a higher x-priority takes over"
         yield Concern(ConcernKind.SINGLE_ACTIVE_CONSUMER, f"basic.get is refused (405){takes_over}")

@@ -73,6 +73,7 @@ class MemberFacts:
     is_strict: bool = False  # its configuration turns off the relaxed checks of redeclarations
     memory_bytes: int | None = None  # how much more memory it can use before its memory alarm
     memory_limit: int | None = None  # the bytes at which that alarm is raised
+    chooses_types: bool = False  # it runs `erlang/queue_types/`, which adapts declarations and global QoS
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,9 +135,9 @@ def parse(answer: Any) -> ConversionFacts:
 
 def _member(row: Row) -> MemberFacts:
     memory = row["memory"] or (None, None)
-    return MemberFacts(
-        row["name"], row["version"], row["disk"], row["drained"], row["queue_limit"], row["strict"], *memory
-    )
+    settings = row["queue_limit"], row["strict"]
+    chooses_types = row.get("chooses_types", False)
+    return MemberFacts(row["name"], row["version"], row["disk"], row["drained"], *settings, *memory, chooses_types)
 
 
 def _vhost(row: Row) -> VhostFacts:

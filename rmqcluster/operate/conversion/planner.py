@@ -144,7 +144,10 @@ class _VhostPlanner:
         self._changes_default = wants_default and vhost.default != QUORUM
         self._facts = facts
         self._routing = VhostRouting(vhost, version, facts.has_khepri)
-        self._queues = {queue["name"]: queue for queue in vhost.queues}
+        # Whether the members will adapt the vhost's declarations and global QoS to its quorum default.
+        self._adapts_clients = self._default == QUORUM and all(member.chooses_types for member in facts.members)
+        overridden = {"global_qos": False} if self._adapts_clients else {}
+        self._queues = {queue["name"]: {**queue, **overridden} for queue in vhost.queues}
         self._policies, self._operator_policies = (
             PolicyTranslation([QueuePolicy.of(row, self._queues) for row in rows], version, is_operator)
             for rows, is_operator in ((vhost.policies, False), (vhost.operator_policies, True))
@@ -177,13 +180,7 @@ class _VhostPlanner:
             self._caveats += self._side_effects()
             self._refusals += self._queue_limits()
         if self._changes_default:
-            consequence = (
-                "new durable queues become quorum queues: declaring one with x-max-priority or x-queue-mode, or "
-                "without a name, gets 406, and consuming from one with global QoS gets 540"
-            )
-            self._caveats.append(
-                Concern(ConcernKind.NEW_DEFAULT, consequence, "such clients can ask for x-queue-type classic")
-            )
+            self._caveats.append(self._new_default())
         # Before RabbitMQ 4.0, a converted queue can be redeclared without a type only if its vhost stores a default.
         stores_default = becoming_quorum and self._vhost.default is None and is_older(self._version, "4.0")
         return ConversionPlan(
@@ -197,6 +194,20 @@ class _VhostPlanner:
             refusals=tuple(self._placed(self._refusals)),
             pause_seconds=pause_seconds(self._converted),
         )
+
+    def _new_default(self) -> Concern:
+        """Return the caveat that says what the quorum default means for the vhost's clients."""
+        if self._adapts_clients:
+            consequence = (
+                "new durable queues become quorum queues unless they need a feature of classic ones, and global QoS "
+                "becomes a prefetch for each consumer"
+            )
+            return Concern(ConcernKind.NEW_DEFAULT, consequence)
+        consequence = (
+            "new durable queues become quorum queues: declaring one with x-max-priority or x-queue-mode, or "
+            "without a name, gets 406, and consuming from one with global QoS gets 540"
+        )
+        return Concern(ConcernKind.NEW_DEFAULT, consequence, "such clients can ask for x-queue-type classic")
 
     def _plan_named(self, name: str, wanted_arguments: Row | None, is_all: bool) -> None:
         """Plan a queue that was asked for by name: convert it, leave it if it needs no change, or refuse."""
@@ -258,9 +269,11 @@ class _VhostPlanner:
 
         Clients that declare the queue without a type would be refused, and we cannot see whether any do. That is a
         caveat if the queue is classic on purpose, and otherwise a refusal. Nothing is recorded if the default does not
-        change, or does not apply to this queue.
+        change or does not apply to this queue, or if the members give such a declaration the queue's type.
         """
         name = queue["name"]
+        if self._adapts_clients:
+            return
         if not self._changes_default or not queues.can_be_quorum(queue) or name.startswith("amq."):
             return
         problem = "once the default is quorum, a client that declares it without x-queue-type classic gets 406"
@@ -275,7 +288,7 @@ class _VhostPlanner:
         name = queue["name"]
         backlog = (queue["messages"], queue["bytes"])
         old_type_and_arguments = queue["type"], queue["arguments"]
-        caveats = tuple(self._placed(self._queue_caveats(queue, arguments), name))
+        caveats = tuple(self._placed(dict.fromkeys(self._queue_caveats(queue, arguments)), name))
         self._converted.append(
             QueueConversion(self._vhost.name, name, arguments, *backlog, caveats, *old_type_and_arguments)
         )
@@ -291,7 +304,9 @@ class _VhostPlanner:
             problem = f"rmqcluster does not know the plugin {plugin}, which may act on it or keep data about it"
             yield Concern(ConcernKind.PLUGIN, problem, "check that it works with quorum queues")
         if queue["type"] != arguments[TYPE]:
-            yield from observed({**queue["arguments"], **arguments}, policy, self._version)
+            for change in observed({**queue["arguments"], **arguments}, policy, self._version):
+                if not (self._adapts_clients and change.kind is ConcernKind.GLOBAL_QOS):
+                    yield change
 
     def _queue_limits(self) -> Iterator[Concern]:
         """Yield a refusal for each limit on the number of queues that the helper queues would exceed.

@@ -14,6 +14,7 @@ from rmqcluster.broker.definitions.mistakes import argument_mistakes
 from rmqcluster.broker.definitions.support import Target
 from rmqcluster.broker.definitions.translation import (
     CLASSIC_ARGUMENTS,
+    QUORUM_ARGUMENTS,
     REJECT,
     REJECT_DLX,
     limit,
@@ -23,11 +24,10 @@ from rmqcluster.broker.definitions.translation import (
 from rmqcluster.cluster.core.versions import is_older
 
 PROPERTIES_BYTES = 256  # the assumed size of a message's properties, since only the size of its body is known
-# Arguments that belong to quorum queues, and those that belong to streams.
-_OF_QUORUM = ("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size", "x-max-in-memory-length")
+# The arguments that belong to streams.
 _OF_STREAMS = ("x-max-age", "x-stream-max-segment-size-bytes", "x-stream-filter-size-bytes", "x-initial-cluster-size")
 # For each queue type, the arguments that it does not support.
-_FOREIGN = {CLASSIC: (*_OF_QUORUM, "x-max-in-memory-bytes", *_OF_STREAMS), QUORUM: (*CLASSIC_ARGUMENTS, *_OF_STREAMS)}
+_FOREIGN = {CLASSIC: (*QUORUM_ARGUMENTS, *_OF_STREAMS), QUORUM: (*CLASSIC_ARGUMENTS, *_OF_STREAMS)}
 # When a client redeclares a quorum queue as classic, explicitly or through the vhost's default, RabbitMQ's
 # relaxed checks compare only these arguments.
 _ALWAYS_COMPARED = frozenset(

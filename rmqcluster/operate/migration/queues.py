@@ -250,12 +250,6 @@ class VhostQueues:
 
     def _risks(self, queue: Row, arguments: Row, policy: Row, route: ForwardedQueue) -> Iterator[Concern]:
         """Yield the caveats about a queue whose messages are forwarded."""
-        is_untyped = queue["arguments"].get(TYPE) is None and conversion_queues.can_be_quorum(queue)
-        if self._default == QUORUM and arguments[TYPE] == CLASSIC and is_untyped:
-            problem = (
-                "this vhost's default is quorum, so a client that declares it without x-queue-type classic gets 406"
-            )
-            yield Concern(ConcernKind.REDECLARATION, problem)
         if translation.limit(arguments, policy, "expires") is not None:
             yield Concern(ConcernKind.TTL, "it expires here too while it has no consumer, with what was forwarded")
         # The caveats of the change of type already mention the TTL in this case.

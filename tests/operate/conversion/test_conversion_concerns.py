@@ -60,7 +60,6 @@ def test_what_a_quorum_queue_does_differently_is_said_by_queue_and_in_no_general
     [
         (queue(messages=1), "ttl"),
         (queue(messages=1), "redelivered"),
-        (queue(arguments={"x-expires": 1000}), "expires"),
         (queue(arguments={"x-single-active-consumer": True}), "single_active_consumer"),
         (queue(arguments={"x-max-length": 5, "x-overflow": "reject-publish"}), "overflow"),
     ],

@@ -163,10 +163,13 @@ def typed_demo(size, series=None, **more):
 
 @contextmanager
 def lived_in_demo(size, series=None, **more):
-    """A demo with all of `lived_in`, which has to be intact at the end of the block."""
+    """A demo with all of `lived_in`, which has to be intact at the end of the block.
+
+    Its default queue type is classic, as in a cluster that has been running for years.
+    """
     with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
         patch.setattr(setups, "DEFAULT_PLUGINS", f"[rabbitmq_management,{lived_in.PLUGIN}].\n")
-        demo = stack.enter_context(typed_demo(size, series, **more))
+        demo = stack.enter_context(typed_demo(size, series, quorum_vhosts="", **more))
         patch.undo()
         demo.home.move_in()
         yield demo

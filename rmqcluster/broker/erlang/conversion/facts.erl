@@ -112,6 +112,8 @@ fun(Only, MarkName, AllowUnknownDisk) ->
               {Used, AlarmAt} = Ask(vm_memory_monitor, get_memory_use, [bytes]), [AlarmAt - Used, AlarmAt] end),
           drained => rabbit_maintenance:is_being_drained_local_read(N),
               queue_limit => Limit(Setting(cluster_queue_limit)),
+          chooses_types => Ask(rabbit_registry, lookup_module, [channel_interceptor, rmqcluster_queue_types])
+              =:= {ok, rmqcluster_queue_types},
           strict => Setting(quorum_relaxed_checks_on_redeclaration) =:= false} end,
 
     VHosts = rabbit_vhost:list_names(),
