@@ -2,6 +2,8 @@
 
 `erlang/stale/rmqcluster_stale.erl` has the step. It cannot be a check of the files before the boot, because it needs
 the other members' answers, nor part of the janitor, which is loaded only after the replicas have started.
+
+The same script loads `erlang/queue_types/`, which has to be in place before the first client declares a queue.
 """
 
 from pathlib import Path
@@ -16,7 +18,8 @@ OLDEST_RABBITMQ = (3, 13)
 # is named on the command line, which they do not get.
 _RUN_SCRIPT = "[file:script(Script)||{ok,[[Script]]}<-[init:get_argument(rmqcluster_boot_step)]]"
 FLAGS = f"-eval {_RUN_SCRIPT}"
-_SCRIPT = called(function("stale/install"), COMPILE, f"[{', '.join(map(quoted, modules_in('stale')))}]")
+_MODULES = (*modules_in("stale"), *modules_in("queue_types"))
+_SCRIPT = called(function("stale/install"), COMPILE, f"[{', '.join(map(quoted, _MODULES))}]")
 
 
 def write(directory: Path, boot: Boot, version: str | None) -> list[str]:

@@ -99,6 +99,7 @@ def parse(answer: object, node: str) -> QueueReport:
             usage,
             provisioned=(str(stamp), leftovers.read(things)),
             backup_at=answer.get("backup_at"),
+            without_type_choice=_names(answer.get("without_type_choice", [])),
             migration=_migration(*answer["migration"]) if answer.get("migration") else None,
             plugin_data=plugin_tables.parse(answer.get("plugins", {}), members),
             down_parts=broker_parts.parse_down(parts),

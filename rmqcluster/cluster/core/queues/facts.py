@@ -104,6 +104,7 @@ class QueueFacts:
     is_young: bool = False  # it was declared a moment ago, and may be deleted just as soon
     incomplete: frozenset[str] = frozenset()  # members whose replica has yet to finish a large copy
     held_back: int = 0  # the dead letters and delayed retries that a quorum queue keeps from its consumers
+    had_no_room: bool = False  # it was declared as classic because no further quorum queue fitted into memory
 
     @property
     def length(self) -> int:
@@ -190,6 +191,8 @@ class QueueReport:
     copied_at: float = 0.0  # when an inspection last found that a replica was added, or that a copy had advanced
     copies: Mapping[str, CopyProgress] = field(default_factory=dict)  # by receiving member, until it has everything
     receiving: frozenset[ReplicaName] = frozenset()  # the replicas whose copy has advanced lately
+    # The members that cannot choose the type of a queue whose declaration names none, though a vhost needs that.
+    without_type_choice: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
