@@ -25,7 +25,7 @@ from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.rows import SEALED, Row
-from rmqcluster.broker.definitions.translation import quorum_arguments
+from rmqcluster.broker.definitions.translation import needs_classic, quorum_arguments
 from rmqcluster.broker.definitions.wanted_rows import (
     CLUSTER_NAME,
     DEFAULT_TYPE,
@@ -245,7 +245,8 @@ class _Comparison:
             return replace(add, row=_vhost_row(row, {}, QUORUM if is_quorum else None))
         arguments = row.get("arguments") or {}
         if section == "queues" and TYPE not in arguments and not row.get("auto_delete") and self._gets_quorum(row):
-            return replace(add, row={**row, "arguments": quorum_arguments(arguments)})
+            typed = {**arguments, TYPE: CLASSIC} if needs_classic(arguments) else quorum_arguments(arguments)
+            return replace(add, row={**row, "arguments": typed})
         return add
 
     def _comes_with_topology(self, add: RowDifference) -> bool:

@@ -359,6 +359,15 @@ def test_mqtt_sessions_follow_quorum_vhosts_only_on_request(files, setting, vhos
 
 
 @pytest.mark.parametrize(
+    ("vhosts", "own", "expected"),
+    [(("all",), "", "quorum"), (("all",), "default_queue_type = classic\n", "classic"), (("app1",), "", None)],
+)
+def test_with_all_a_vhost_that_is_made_by_hand_gets_the_quorum_default(files, vhosts, own, expected):
+    files.conf.write_text(own)
+    assert files.effective(quorum_vhosts=vhosts).get("default_queue_type") == expected
+
+
+@pytest.mark.parametrize(
     ("mode", "tls_port", "expected"),
     [
         (TlsMode.OFF, 5563, ("5553", None)),

@@ -145,12 +145,28 @@ def test_only_what_the_file_once_had_is_a_leftover():
 
 
 def test_a_new_vhost_begins_with_quorum_queues_and_an_existing_one_is_converted():
-    file = {"vhosts": [{"name": "/fog"}, {"name": "new"}], "queues": [queue({"x-max-priority": 5}, vhost="new")]}
+    file = {"vhosts": [{"name": "/fog"}, {"name": "new"}], "queues": [queue({}, vhost="new")]}
     by_subject = {one.subject: one for one in differences(file, {}, before={}, quorum=("all",))}
 
     assert by_subject["vhost new"].row["metadata"] == {"default_queue_type": "quorum"}
     assert by_subject["queue new q"].row["arguments"] == QUORUM
     assert (by_subject["vhost /fog"].action, by_subject["vhost /fog"].cause) == ("convert", "edit")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "kind"),
+    [
+        ({"x-max-priority": 5}, "classic"),
+        ({"x-expires": 1000}, "classic"),
+        ({"x-overflow": "reject-publish-dlx"}, "classic"),
+        ({"x-expires": 1000, "x-delivery-limit": 3}, "quorum"),
+    ],
+)
+def test_a_new_queue_without_a_type_keeps_its_arguments_where_quorum_is_the_default(arguments, kind):
+    file = {"vhosts": [{"name": "new"}], "queues": [queue(arguments, vhost="new")]}
+    by_subject = {one.subject: one for one in differences(file, {}, before={}, quorum=("all",))}
+
+    assert by_subject["queue new q"].row["arguments"] == arguments | {"x-queue-type": kind}
 
 
 def test_a_misspelt_quorum_vhost_is_not_passed_over():
