@@ -88,7 +88,8 @@ _SHAPE_OPTIONS = (
         envvar=QUORUM_VHOSTS.name,
         show_envvar=True,
         metavar="NAMES|all|none",
-        help="Make the durable queues of these virtual hosts quorum queues, including those that exist already.",
+        help="Make the durable queues of these virtual hosts quorum queues, including those that exist already. A new "
+        "demo has `all`.",
     ),
 )
 
@@ -227,7 +228,7 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
                     with_tasks=bool(request.tasks),
                     choice=request.rabbitmq,
                     mode=mode,
-                    quorum_vhosts=request.quorum_vhosts or "",
+                    quorum_vhosts=request.quorum_vhosts,
                     settings=request.settings,
                 )
         demo_state = state.load(demo_path)

@@ -19,8 +19,10 @@ from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.table import SCHEDULER_ADDRESS, WORKER_DRAIN
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
+from rmqcluster.broker.definitions.translation import OLDEST as OLDEST_FOR_QUORUM
 from rmqcluster.broker.node.unclean_stop import UncleanMark, killed_in_words
 from rmqcluster.broker.version import Scripts, find_scripts
+from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.deploy.demo import (
     layout,
     node,
@@ -87,13 +89,14 @@ def up(
     with_tasks: bool = False,
     choice: str | None = None,
     mode: TlsMode = TlsMode.OFF,
-    quorum_vhosts: str = "",
+    quorum_vhosts: str | None = None,
     settings: passed_on.Values | None = None,
 ) -> DemoState:
     """Create and start a new demo, and wait until all members serve.
 
     Then start the proxy if HAProxy is installed, and `with_tasks` also PostgreSQL, the scheduler and the workers.
-    `choice` selects the RabbitMQ as in `rabbitmq.choose`, and None means the installed one.
+    `choice` selects the RabbitMQ as in `rabbitmq.choose`, and None means the installed one. Without `quorum_vhosts`,
+    quorum is the default type in all virtual hosts, unless that RabbitMQ is too old for it.
 
     Raises NotRunning, naming what did not come up. Raises OperationRefused if `link` exists: to change an existing
     demo, callers use a rollout (`change.py`).
@@ -101,6 +104,9 @@ def up(
     owner = layout.find_owner()
     scripts = rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
     demo = create(link, size or DEFAULT_SIZE, owner, {}, scripts)
+    if quorum_vhosts is None:
+        is_too_old = scripts.version is not None and is_older(scripts.version, OLDEST_FOR_QUORUM)
+        quorum_vhosts = "" if is_too_old else "all"
     demo = setups.pinned(replace(demo, quorum_vhosts=quorum_vhosts), owner)
     for holder in (None, *demo.nodes):  # None stands for the demo's wanted settings
         passed_on.write(demo.settings_directory(holder), {**passed_on.OF_NEW_DEMO, **(settings or {})}, owner)
