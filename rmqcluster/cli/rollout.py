@@ -76,7 +76,7 @@ def up_options(function: F) -> F:
             *args, options=replace(options, offers_correction=True, remove_leftovers=remove_leftovers), **more
         )
 
-    help_text = "Also remove objects that are no longer in the definitions, except vhosts and objects in use."
+    help_text = "Also remove objects that are no longer in the definitions, except those that are in use."
     return plan_options(click.option("--remove-leftovers", is_flag=True, help=help_text)(with_options))  # type: ignore[return-value]
 
 

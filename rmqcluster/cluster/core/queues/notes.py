@@ -276,7 +276,7 @@ def _definitions(report: QueueReport) -> Iterator[QueueNote]:
     if report.other_leftovers:
         count = _many(len(report.other_leftovers), "leftover")
         rows = _rows(report.other_leftovers)
-        advice = Advice("to remove them: ", REMOVE_LEFTOVERS)
+        advice = Advice("to remove those that are empty and unused: ", REMOVE_LEFTOVERS)
         yield QueueNote(f"{count} of earlier definitions: {rows}", advice, NoteKind.OTHER_LEFTOVERS)
 
 
