@@ -53,9 +53,7 @@ def cluster(variables):
         layout.write(cluster.demo.directory / setups.PLUGINS, PLUGINS, cluster.owner)
         for number in cluster.numbers:
             layout.write(cluster.demo.node_directory(number) / "conf.d/70-listeners.conf", LISTENERS, cluster.owner)
-            lines = (
-                f"stream.advertised_host = {cluster.address(number)}\ndeprecated_features.permit.global_qos = false\n"
-            )
+            lines = f"stream.advertised_host = {cluster.address(number)}\n"
             layout.write(cluster.demo.node_directory(number) / "conf.d/70-clients.conf", lines, cluster.owner)
         cluster.form()
         yield cluster

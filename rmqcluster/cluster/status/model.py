@@ -307,4 +307,8 @@ class Status:
 
 
 def _single_copies_json(copies: SingleCopies) -> dict[str, object]:
-    return asdict(copies) | {"largest": list(copies.largest), "by_member": list(map(asdict, copies.by_member))}
+    return asdict(copies) | {
+        "largest": list(copies.largest),
+        "by_member": list(map(asdict, copies.by_member)),
+        "without_type_choice": list(copies.without_type_choice),
+    }

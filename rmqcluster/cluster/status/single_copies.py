@@ -11,6 +11,7 @@ from rmqcluster.base.commands import Advice, Command, ToolCommand
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
+from rmqcluster.cluster.core.versions import turned_off
 from rmqcluster.cluster.status.format import in_full, shown
 from rmqcluster.cluster.status.picture import Note, Picture
 
@@ -36,15 +37,41 @@ def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
     if picture.plugin_data is not None and (tables := picture.plugin_data.single_copies):
         yield Note(in_full(f"data of plugins has one copy only: {plugin_data.in_words(tables)}"), harmless=True)
     copies = picture.single_copies
-    if copies is None or not copies.queues:
+    if copies is None:
+        return
+    # `notices.py` reports the members whose RabbitMQ is too new for it.
+    lacking = [member for member in copies.without_type_choice if not turned_off(picture.versions.get(member))]
+    if lacking and picture.change is None and not picture.is_adopting:
+        yield _no_type_choice(lacking)
+    if not copies.queues:
         return
     is_alone = picture.total == 1
     yield Note(_in_words(copies, is_alone), harmless=True)
+    if copies.no_room:
+        yield _no_room(copies.no_room)
     if is_healthy and not is_alone and picture.operation is None and picture.change is None:
-        if copies.classic:
+        if copies.classic > copies.no_room:
             yield Note("", do=CONVERT, harmless=True)
         if copies.queues > copies.classic:
             yield Note("", do=ADD_REPLICAS, harmless=True)
+
+
+def _no_type_choice(members: list[str]) -> Note:
+    """Warn that these members make every durable queue a quorum queue, whatever its client expects."""
+    reason = (
+        f"WARN rmqcluster does not choose the types of queues on {', '.join(members)}: where quorum is the default, "
+        "a priority queue gets 406, and a queue with x-expires can be deleted with its messages"
+    )
+    advice = f"restart {', then '.join(members)}: that needs RabbitMQ 3.13 or newer, and logs why if it fails"
+    return Note(in_full(reason), do=advice, harmless=True, essential=True, is_warning=True)
+
+
+def _no_room(count: int) -> Note:
+    """Warn that this many queues were made classic for lack of memory."""
+    queues = "1 queue is" if count == 1 else f"{count} queues are"
+    reason = f"WARN {queues} classic, because no more quorum queues fitted into the members' memory"
+    advice = Advice("give the members more memory, or delete unused queues; then: ", Command("convert --all --plan"))
+    return Note(reason, do=advice, harmless=True, essential=True, is_warning=True)
 
 
 def _in_words(copies: SingleCopies, is_alone: bool) -> str:

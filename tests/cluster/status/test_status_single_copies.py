@@ -85,11 +85,30 @@ def test_text_json_page_and_metrics_show_them_and_it_stays_healthy():
     assert all(part in status_text(found) for part in (line, CONVERT, "add_member"))
     counted = {"queues": 5, "classic": 4, "messages": 307, "uncounted": 0, "on_purpose": 1, "largest": names}
     remembered = {"last_counted": None, "by_member": [{"node": A, "messages": 307}]}
-    assert found.as_json()["single_copies"] == counted | {"plugin_rows": 0} | remembered
+    nothing_else = {"plugin_rows": 0, "no_room": 0, "without_type_choice": []}
+    assert found.as_json()["single_copies"] == counted | nothing_else | remembered
     page = page_html(found, A, (), 15, 0, outside=False)
     assert f"<code>{CONVERT}</code>" in page
     assert "307 messages: shop mail, /fog spool, shop &lt;b&gt;" in page
     assert [float(line.split()[1]) for line in samples(found)] == [5, 307]
+
+
+def test_queues_that_had_no_room_in_memory_are_a_warning_until_they_are_converted():
+    found = shown(classic("late", had_no_room=True))
+    ((warning, advice),) = found.warning_notes
+    assert found.verdict == Verdict.HEALTHY
+    assert warning.startswith("WARN 1 queue is classic, because no more quorum queues fitted")
+    assert "more memory" in advice
+    assert not shown(replicated("late", ALL, had_no_room=True), MAIL).warning_notes
+
+
+def test_a_member_that_cannot_choose_types_is_a_warning():
+    copies = count(QueueReport((), ALL, ALL, without_type_choice=frozenset({C})))
+    found = status(store({A: said(A, single_copies=copies), B: said(B), C: said(C)}))
+    ((warning, advice),) = found.warning_notes
+    assert found.verdict == Verdict.HEALTHY
+    assert f"does not choose the types of queues on {C}" in warning
+    assert advice.startswith(f"restart {C}")
 
 
 def test_marked_queues_leave_nothing_to_do():

@@ -99,7 +99,7 @@ def test_edits_need_no_restart_and_outlive_one():
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_members_with_different_files_agree_and_queues_are_converted():
-    with typed_demo(3) as demo:
+    with typed_demo(3, quorum_vhosts="") as demo:
         operator = Operator(demo)
         operator.write(queues=[queue("orders"), queue("mail")])
         demo.run(*UP)
@@ -138,13 +138,13 @@ def test_members_with_different_files_agree_and_queues_are_converted():
 
 @pytest.mark.slow
 def test_a_new_cluster_begins_with_quorum_queues_and_takes_rows_of_every_kind():
-    with typed_demo(1, quorum_vhosts="all") as demo:
+    with typed_demo(1) as demo:
         operator = Operator(demo)
         operator.write(queues=[queue("orders", **{"x-max-priority": 5})])
         demo.run(*UP)
         with demo.connection(1) as connection:
             connection.channel().queue_declare("declared", durable=True)
-        assert (operator.kind("orders"), operator.kind("declared")) == ("quorum", "quorum")
+        assert (operator.kind("orders"), operator.kind("declared")) == ("classic", "quorum")
         assert demo.json("--demo", "provision", "--plan")["definitions"]["rows"] == []
 
         rights = {"user": "shop", "vhost": "shop", "write": ".*", "read": ".*"}

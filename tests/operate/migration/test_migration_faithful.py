@@ -38,7 +38,7 @@ def typed_bindings(api):
 
 
 def test_what_applications_observe_is_kept():
-    with stock.stock_brokers(find_scripts(os.environ)) as source, typed_demo(1) as demo:
+    with stock.stock_brokers(find_scripts(os.environ)) as source, typed_demo(1, quorum_vhosts="") as demo:
         demo.environment["RMQCLUSTER_SOURCE_PASSWORD"] = stock.PASSWORD
         site, old = DemoSite(demo), source.servers(VHOST, USER, PASSWORD)
         rig.furnish(source)

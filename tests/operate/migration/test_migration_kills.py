@@ -35,7 +35,10 @@ def test_a_broker_moves_in_under_traffic(series, size):
 
 
 def test_a_source_without_statistics_dies_and_returns_and_the_migration_is_aborted():
-    with stock.stock_brokers(rabbitmq_of("3.10"), settings=NO_STATISTICS) as source, typed_demo(1) as demo:
+    with (
+        stock.stock_brokers(rabbitmq_of("3.10"), settings=NO_STATISTICS) as source,
+        typed_demo(1, quorum_vhosts="") as demo,
+    ):
         site, old = site_of(demo), source.servers(VHOST, USER, PASSWORD)
         rig.furnish(source)
         bounded = {"pattern": "^right$", "priority": 5, "definition": {"max-length": 10}}

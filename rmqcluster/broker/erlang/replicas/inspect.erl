@@ -150,6 +150,7 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
     NamedFields = fun(Queue, Node) ->
         {_, Unacknowledged, HeldBack, _} = maps:get({Node, amqqueue:get_name(Queue)}, Counts, {0, 0, 0, 0}),
         #{unacknowledged => Unacknowledged, held_back => HeldBack,
+          had_no_room => lists:keymember(<<"x-rmqcluster-no-room">>, 1, amqqueue:get_arguments(Queue)),
           auto_delete => amqqueue:is_auto_delete(Queue), mirrored => IsMirrored(Queue), ids => Ids(Queue)} end,
 
     OnPurpose = maps:from_list([{VHost, [Name || Name <- Names, is_binary(Name)]}
@@ -191,6 +192,13 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
                 [[VHost, Name, classic, Durable, At, [], [], [], null, false]];
             _ -> [] end end,
 
+    %% The members that lack rmqcluster_queue_types, if a vhost needs it. One that does not answer is not among them.
+    HasQuorumDefault = lists:any(fun(VHost) ->
+        maps:get(default_queue_type, vhost:get_metadata(VHost), none) =:= <<"quorum">> end, rabbit_vhost:all()),
+    Asked = [Node || HasQuorumDefault, {Node, _, _, _, _} <- SecondRound, lists:member(Node, Running)],
+    Interceptors = erpc:multicall(Asked, rabbit_registry, lookup_module,
+        [channel_interceptor, rmqcluster_queue_types], 2000),
+
     Provisioned = ReadProvisioned(),
 
     %% A running migration as [Source, VHosts, MessagesForwarded, Troubles, SecondsSinceLastNews], or null. Any
@@ -211,6 +219,7 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         backup_at => case catch proplists:get_value(<<"at">>,
             rabbit_runtime_parameters:value_global(rmqcluster_backup)) of
             BackupAt when is_integer(BackupAt), BackupAt >= 0, BackupAt < 1.0e11 -> BackupAt; _ -> null end,
+        without_type_choice => [Node || {Node, {ok, {error, not_found}}} <- lists:zip(Asked, Interceptors)],
         on_purpose => OnPurpose, migration => Migration,
         plugins => ReadPlugins([Node || {Node, _, _, _, _} <- SecondRound]),
         parts => ReadParts([Node || {Node, _, _, _, _} <- SecondRound],

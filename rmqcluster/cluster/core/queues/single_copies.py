@@ -40,6 +40,8 @@ class SingleCopies:
     plugin_rows: int = 0  # rows with one copy in the tables of plugins, retained MQTT messages included
     last_counted: int | None = None  # the messages that the `uncounted` queues had before; None if that is unknown
     by_member: tuple[MemberCount, ...] = ()  # a member that is down keeps its last count
+    no_room: int = 0  # how many are classic because no further quorum queue fitted into memory
+    without_type_choice: tuple[str, ...] = ()  # as in `QueueReport`
 
 
 def has_one_copy(queue: QueueFacts) -> bool:
@@ -82,6 +84,8 @@ def count(report: QueueReport, earlier: SingleCopies | None = None) -> SingleCop
         plugin_rows=sum(table.rows or 0 for table in report.plugin_data.single_copies),
         last_counted=sum(counts[node] for node in away) if is_remembered else None,
         by_member=tuple(MemberCount(node, messages) for node, messages in sorted(counts.items())),
+        no_room=sum(queue.had_no_room and not queue.is_replicated for queue in unmarked),
+        without_type_choice=tuple(sorted(report.without_type_choice)),
     )
 
 
