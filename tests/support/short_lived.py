@@ -8,6 +8,14 @@ import pytest
 
 from rmqcluster.deploy.pki import issuing, pem
 
+# For `python -c`: runs rmqcluster, which then issues such certificates.
+PROGRAM = """
+import runpy
+from tests.support.short_lived import short_lived_certificates
+with short_lived_certificates():
+    runpy.run_module("rmqcluster", run_name="__main__")
+"""
+
 
 @contextmanager
 def short_lived_certificates() -> Iterator[None]:

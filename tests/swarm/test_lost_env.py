@@ -67,7 +67,7 @@ def store_data(terminal: Terminal, host: Host) -> None:
 
 
 def reclaim(terminal: Terminal, host: Host) -> None:
-    output = terminal.type(RECLAIM, answer="y\n")
+    output = terminal.type(RECLAIM, answer="y\ny\n")
     assert variable(terminal, "RABBITMQ_ERLANG_COOKIE") not in output
     assert sql(host, "select answer from public.kept") == "42"
     connect(terminal, host, "admin", variable(terminal, "MQ_ADMIN_PASS")).close()

@@ -107,10 +107,10 @@ def test_each_name_leads_to_its_proxies_and_verifies(stack: Stack) -> None:
 
 
 def start_celery(stack: Stack, host: Host) -> dict[str, str]:
-    """With the URL that `up` prints, but without TLS, which Celery's defaults do not verify."""
+    """With the URL that `up` prints, but without TLS."""
     said = stack.succeeds("up", "--yes")
     assert "up to date" in said
-    [option] = re.findall(r"--env (AMQP_URL=.*)", said)
+    [option] = re.findall(r"--env (AMQP_URL=\"[^\"]*Node.ID[^\"]*\")", said)
     variable = subprocess.check_output(["sh", "-c", f"printf %s {option}"], text=True, timeout=10)
     options = ["--detach", "--no-resolve-image", "--no-healthcheck", "--network=fog-network", "--endpoint-mode=dnsrr"]
     options += [f"--constraint=node.hostname=={host.name}", "--restart-condition=none", "--entrypoint=python3"]

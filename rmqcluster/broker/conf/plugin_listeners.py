@@ -52,5 +52,5 @@ LISTENING_PLUGINS = (MQTT, STOMP, STREAM, PROMETHEUS, WEB_MQTT, WEB_STOMP)
 
 
 def address_line(plugin: ListeningPlugin, addresses: Iterable[str], *, is_tls: bool) -> str:
-    """Return the line with which `up` shows the addresses of one of a plugin's listeners."""
+    """Return the line with which `ui` shows the addresses of one of a plugin's listeners."""
     return f"{plugin.title}{' with TLS' if is_tls else ''}:  {'  '.join(addresses)}"

@@ -7,10 +7,12 @@ import click
 
 from rmqcluster.base.commands import DemoCommand
 from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.cli import connecting
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, echo_environment, say_left_out
+from rmqcluster.cli.connecting import ClientAccess
 from rmqcluster.cli.rollout import app_options
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
-from rmqcluster.deploy.demo import acts, change, layout, state, tasks, upgrade
+from rmqcluster.deploy.demo import acts, change, layout, proxy, state, tasks, upgrade
 from rmqcluster.deploy.demo.app import deploy
 from rmqcluster.deploy.demo.state import APP_ROLE, DemoState
 from rmqcluster.errors import OperationRefused
@@ -69,7 +71,21 @@ def environment() -> AppEnvironment:
         settings["RMQCLUSTER_DATABASE_URL"] = ReadByShell(_database(demo))
     else:
         say_left_out("RMQCLUSTER_DATABASE_URL", f"For tasks, first type: {DemoCommand('up --tasks')}")
-    return settings
+    return settings | access(demo).environment()
+
+
+def access(demo: DemoState) -> ClientAccess:
+    """Return how the application's account reaches the demo: through its proxy, or else at each member."""
+    mode = demo.tls_in_use
+    scheme = "amqp" if mode is TlsMode.OFF else "amqps"
+    proxied = proxy.addresses(demo)
+    members = [node.amqp_address(mode) for node in demo.nodes]
+    servers = [f"{scheme}://{proxied[scheme]}"] if scheme in proxied else members
+    login = f"app1:$(cat {quote(str(demo.secret_file('application')))})"
+    vhost = next((demo.settings[name] for name in state.OWN_VHOST if name in demo.settings), "%2Ffog")
+    urls = [f"{server.replace('://', f'://{login}@')}/{vhost}" for server in servers]
+    ca = demo.tls_file("ca")
+    return ClientAccess(urls, None if mode is TlsMode.OFF else connecting.trust_file(ca, ca.parent))
 
 
 def _database(demo: DemoState) -> str:

@@ -12,11 +12,12 @@ from typing import Any
 
 import click
 
-from rmqcluster.base.commands import DEMO, DemoCommand
+from rmqcluster.base.commands import DemoCommand
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.table import QUORUM_VHOSTS
 from rmqcluster.base.steps import to_paste
+from rmqcluster.cli import connecting
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
 from rmqcluster.cli.demo.dev import dev
@@ -25,9 +26,9 @@ from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, 
 from rmqcluster.cli.session import F
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.watch.status import status as cluster_status
-from rmqcluster.deploy.demo import acts, layout, passed_on, plugin_ports, proxy, state, tasks, tls, upgrade, watch
+from rmqcluster.deploy.demo import acts, layout, passed_on, proxy, state, tasks, tls, upgrade, watch
 from rmqcluster.deploy.demo.change import DemoRequest
-from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
+from rmqcluster.deploy.demo.state import HOST, DemoState
 from rmqcluster.errors import ExitCode, WrongArgument
 
 HEALTHY_SECONDS = 30.0  # how long to wait for a healthy cluster before its status is printed anyway
@@ -235,8 +236,7 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
     code = max(rollout_code, _settled_status(demo_state))
     if not existed and not demo_rollout.send_first_messages(demo_path):
         code = code or int(ExitCode.DEGRADED)
-    for paragraph in (*_addresses(demo_state), *tls.remaining(request.tls, demo_state.tls)):
-        say(f"\n{paragraph}")
+    say("\n".join(["", *_addresses(demo_state), *tls.remaining(request.tls, demo_state.tls)]))
     return code
 
 
@@ -307,90 +307,14 @@ def _status(as_json: bool) -> int:
     return int(cluster_status.main(["--demo", *(["--json"] if as_json else [])], standalone_mode=False))
 
 
-def _member_line(member: NodeState, mode: TlsMode) -> str:
-    """Return a line with a member's name, management console and AMQP port.
-
-    It shows no AMQP URL, because a reader would copy that, and it would lack the login.
-    """
-    plain = f"http://{HOST}:{member.management_port}/  AMQP port {member.amqp_port}"
-    encrypted = f"https://{HOST}:{member.management_tls_port}/  AMQPS port {member.amqps_port}"
-    urls = {TlsMode.OFF: plain, TlsMode.BOTH: f"{encrypted}  {plain}", TlsMode.ONLY: encrypted}
-    return f"{member.name}  {urls[mode]}"
-
-
 def _addresses(demo_state: DemoState) -> list[str]:
-    """Return the paragraphs that end the output of `up`: the members, how to connect, and what to try next."""
-    secrets = demo_state.directory / "secrets"
+    """Return the paragraphs that end the output of `up`: where to look, how to connect, and what to try next."""
+    lines = [f"Live status page:  http://{HOST}:{demo_state.nodes[0].http_port}/", connecting.ui_notice()]
     if upgrade.lacks_accounts(demo_state):
-        return [
-            _members(demo_state),
-            f"Accounts: {ADMIN_USER} and worker1 to worker3. Their passwords are in {secrets}",
-        ]
-    return [
-        _members(demo_state),
-        f"Accounts: {ADMIN_USER}, scheduler, worker1 to worker3 and app1. Their passwords are in {secrets}",
-        _how_to_connect(demo_state),
-        _what_to_try(demo_state),
-    ]
-
-
-def _members(demo_state: DemoState) -> str:
-    """Return the paragraph that lists the addresses of the members, their plugins and the proxy."""
-    lines = [_member_line(member, demo_state.tls_in_use) for member in demo_state.nodes]
-    lines += plugin_ports.address_lines(demo_state)
-    notes = []
-    if proxied := proxy.addresses(demo_state):
-        ports = (f"{name.upper()} port {demo_state.proxy_ports[name]}" for name in proxied)
-        lines.append(f"proxy, to any member:  {'  '.join(ports)}")
-    elif not proxy.is_installed():
-        explanation = "The URL below reaches only the first member. For one that fails over, install haproxy, then run"
-        notes.append(to_paste(explanation, str(DEMO)))
-    if demo_state.tls_in_use is not TlsMode.OFF:
-        notes.append(f"Browsers and clients have to trust {demo_state.tls_file('ca')}")
-    return "\n".join([to_paste("Members, with their management consoles", *lines), *notes])
-
-
-def _how_to_connect(demo_state: DemoState) -> str:
-    """Return the paragraph of `export` commands for AMQP clients and our library, and for Celery if it applies."""
-    password_file = demo_state.directory / "secrets" / "application"
-    mode = demo_state.tls_in_use
-    addresses = [member.amqp_address(mode) for member in demo_state.nodes]
-    scheme = "amqp" if mode is TlsMode.OFF else "amqps"
-    proxied = proxy.addresses(demo_state)
-    base_urls = [f"{scheme}://{proxied[scheme]}"] if scheme in proxied else addresses
-    urls = [entrance.replace("://", f"://app1:$(cat {password_file})@") for entrance in base_urls]
-    own_vhosts = [demo_state.settings[name] for name in state.OWN_VHOST if name in demo_state.settings]
-    amqp_export = f'export AMQP_URL="{urls[0]}/{own_vhosts[0] if own_vhosts else "%2Ffog"}"'
-    library_export = f"export RMQCLUSTER_SERVERS={','.join(addresses)} RMQCLUSTER_USER=app1"
-    library_export += f" RMQCLUSTER_PASSWORD_FILE={password_file}"
-    if mode is not TlsMode.OFF:
-        amqp_export += f" SSL_CERT_FILE={demo_state.tls_file('ca')}"
-        library_export += f" RMQCLUSTER_TLS_CA={demo_state.tls_file('ca')}"
-    snippets = [to_paste("Connect any AMQP client", amqp_export)]
-    for vhost in own_vhosts:
-        brokers = ";".join(f"{url}/{vhost}" for url in urls)
-        snippets.append(to_paste("Connect Celery", f'export CELERY_BROKER_URL="{brokers}"'))
-    snippets.append(to_paste("Connect rmqcluster's client library", library_export))
-    return "\n".join(snippets)
-
-
-def _what_to_try(demo_state: DemoState) -> str:
-    """Return the paragraph that suggests what to try next."""
-    page = f"http://{HOST}:{demo_state.nodes[0].http_port}"
-    token_file = demo_state.directory / "secrets" / "http"
-    victim = min(2, demo_state.size)
-    failure_commands = (str(DemoCommand(command)) for command in (f"kill {victim}", "status", f"start {victim}"))
-    request = f'curl -X POST -H "Authorization: Bearer $(cat {token_file})" {page}/rebalance'
-    edit_advice = f"Edit rabbitmq.conf, definitions.json or enabled_plugins in {demo_state.directory}, then apply that"
-    ideas = [
-        to_paste("Open the live status page", f"{page}/"),
-        to_paste("Kill a member, look at the cluster, and bring the member back", *failure_commands),
-    ]
+        return lines
+    remark = "" if proxy.is_installed() else " to the first member (to fail over, install haproxy and repeat `up`)"
+    lines += demo_app.access(demo_state).paragraphs(remark)
+    lines.append(to_paste("See what happens when a member dies", str(DemoCommand(f"kill {min(2, demo_state.size)}"))))
     if tasks.are_wanted(demo_state):
-        ideas.append(to_paste("Run your functions", str(DemoCommand("app MODULE"))))
-    ideas += [
-        to_paste(edit_advice, str(DEMO)),
-        to_paste("Request an operation over HTTP", request),
-        to_paste("Stop the demo and remove its data", str(DemoCommand("clean"))),
-    ]
-    return "\n".join(ideas)
+        lines.append(f"Run your functions:  {DemoCommand('app MODULE')}")
+    return [*lines, f"Stop the demo and remove its data:  {DemoCommand('clean')}"]

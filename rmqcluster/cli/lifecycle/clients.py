@@ -112,6 +112,7 @@ def environment_of_stack(stack: "StackTarget") -> AppEnvironment:
 
     The published addresses are used if there are any, because a shell is rarely inside the stack's network.
     """
+    from rmqcluster.cli.swarm import addresses
     from rmqcluster.cli.swarm.group import project_to_deploy
     from rmqcluster.deploy.swarm.deploy import report, tls
     from rmqcluster.deploy.swarm.project import app_settings, wanted
@@ -133,10 +134,8 @@ def environment_of_stack(stack: "StackTarget") -> AppEnvironment:
         say_left_out("RMQCLUSTER_PASSWORD", f"Set it to the value of {password_variable}")
     environment[table.VHOST.name] = project.vhost
     if project.uses_tls:
-        own_ca = project.variables.get(tls.CA)
-        environment[table.TLS_CA.name] = str(
-            project.directory / own_ca if own_ca else tls.directory(project) / "ca.pem"
-        )
+        environment[table.TLS_CA.name] = str(tls.ca_file(project))
+    environment |= addresses.from_outside(stack.inside.engine, project).environment()
     if project.has_tasks:
         say_left_out(table.DATABASE_URL.name, app_settings.how_to_submit(project, stack.dotenv))
     return environment

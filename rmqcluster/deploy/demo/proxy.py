@@ -85,6 +85,12 @@ def addresses(demo: DemoState) -> dict[str, str]:
     return {name: f"{HOST}:{ports[name]}" for name in _listeners(demo) if name in ports}
 
 
+def address_lines(demo: DemoState) -> list[str]:
+    """Return a line to print with the proxy's ports, or none if it does not run."""
+    ports = [f"{name.upper()} port {demo.proxy_ports[name]}" for name in addresses(demo)]
+    return [f"proxy, to any member:  {'  '.join(ports)}"] if ports else []
+
+
 def protocols(demo: DemoState) -> set[str]:
     """Return the protocols, such as `mqtt`, for which the members have ports, with or without TLS."""
     return {name.removesuffix("s") for name in _listeners(demo)}

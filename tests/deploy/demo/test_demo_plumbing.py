@@ -159,7 +159,7 @@ def test_secrets_are_for_the_owner_alone_and_in_no_record(demo: state.DemoState)
 def test_the_url_that_is_printed_is_whole_in_a_shell(demo: state.DemoState) -> None:
     """An application's account, its password out of its file, the port and the virtual host; no secret is printed."""
     lines = "\n".join(_addresses(demo)).splitlines()
-    line = lines[lines.index("Connect any AMQP client:") + 1]
+    line = next(printed for printed in lines if "export AMQP_URL=" in printed)
     password = demo.secret_file("application").read_text().strip()
     command = f'{line}; echo "$AMQP_URL"'
     shown = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=True).stdout.strip()

@@ -2,10 +2,8 @@
 
 import json
 import re
-import shlex
 import ssl
 import subprocess
-import sys
 import urllib.request
 
 import psycopg
@@ -16,21 +14,14 @@ from rmqcluster.deploy.demo import node, rabbitmq, tasks, tls
 from rmqcluster.deploy.demo.state import HOST
 from tests.support.clusters.demo_checks import certificate, certificates_of, ports, tls_ports
 from tests.support.clusters.typed_demo import typed_demo
+from tests.support.printed_lines import assert_clients_work, closing
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(2400)]
 UP = ("demo", "up")
-WITH_PIKA = "import os, pika; pika.BlockingConnection(pika.URLParameters(os.environ['AMQP_URL'])).close()"
-WITH_LIBRARY = "from rmqcluster.client import declare_queue; declare_queue('app1.tls')"
 
 
 def runs_a_task(demo):
     assert "Hello, world" in demo.run("--demo", "task", "submit", "hello", "--wait")
-
-
-def works_as_printed(said, label, program):
-    lines = said.splitlines()
-    export = lines[lines.index(label) + 1]
-    subprocess.run(["sh", "-c", f"{export}; {shlex.join([sys.executable, '-c', program])}"], check=True, timeout=120)
 
 
 def reaches_broker(found, arguments):
@@ -50,8 +41,7 @@ def demo():
 def test_everything_works_without_plain_ports(demo):
     found, said = demo.state, demo.run(*UP)
     assert ports(found) == ({False}, {True})
-    works_as_printed(said, "Connect any AMQP client:", WITH_PIKA)
-    works_as_printed(said, "Connect rmqcluster's client library:", WITH_LIBRARY)
+    assert_clients_work(closing(said), demo.top, setup=f"export DEMO_DIR={demo.directory}")
     runs_a_task(demo)
     for command in (
         "queues",

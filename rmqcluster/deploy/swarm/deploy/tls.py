@@ -50,6 +50,22 @@ def is_generated(project: Project) -> bool:
     return project.uses_tls and not project.variables.get(CERT)
 
 
+def ca_file(project: Project) -> Path:
+    """Return the file of the CAs that clients have to trust."""
+    if project.variables.get(CERT) and project.variables.get(CA):
+        return project.directory / project.variables[CA]
+    return directory(project) / "ca.pem"
+
+
+def is_named_by_all_members(project: Project, host: str) -> bool:
+    """Tell whether a client that reaches any member at this host can verify it. Only generated files are examined."""
+    if not is_generated(project):
+        return True
+    from rmqcluster.deploy.pki import local
+
+    return host.lower() in local.names_of(directory(project), BROKER_ROLE)
+
+
 def settled(project: Project, engine: Engine) -> Project:
     """Issue any certificates that are due, and return the project with the TLS setup that can be deployed next.
 

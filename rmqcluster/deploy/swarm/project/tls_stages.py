@@ -5,7 +5,6 @@ or only -> unused -> off (see `TlsStage`). The only record is in the labels of t
 its stage and the CAs that it trusts, and a server also has the CAs that others need to verify it.
 """
 
-import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -183,10 +182,8 @@ def _has_short_lived_certificate(service: Service) -> bool:
 
 def reminders(setup: TlsSetup | None) -> Iterator[str]:
     """Yield what the operator still has to know at the end of `up`, when the plan has scrolled away."""
-    if setup and setup.wanted is not TlsStage.OFF:
-        yield f"clients verify the servers with:  export RMQCLUSTER_TLS_CA={shlex.quote(setup.ca)}"
-        if setup.public:
-            yield f"except those of {', '.join(setup.public.names)}, which get the public certificate"
+    if setup and setup.public and setup.wanted is not TlsStage.OFF:
+        yield f"Clients of {', '.join(setup.public.names)} get the public certificate, and need no CA file."
     if setup and setup.stage is not setup.wanted:
         yield _remaining(setup)
 

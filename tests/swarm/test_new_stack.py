@@ -1,0 +1,60 @@
+"""A stack as `init` writes it: the lines that `up` prints, and the extension of short-lived certificates."""
+
+import shlex
+import shutil
+import socket
+import ssl
+import sysconfig
+from pathlib import Path
+
+import pytest
+
+from rmqcluster.deploy.pki import contents
+from rmqcluster.deploy.swarm.project import environment
+from tests.support import printed_lines
+from tests.support.printed_lines import ARRIVED, CELERY, PIKA, below, celery_setting, closing
+from tests.support.short_lived import PROGRAM
+from tests.support.swarm.images import IMAGE, Images
+from tests.support.swarm.stack import restarted
+from tests.support.swarm.swarms import Swarm
+from tests.swarm.typed import Terminal
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
+
+WITH_CLIENTS = (
+    f"--mount type=bind,source={sysconfig.get_path('purelib')},target=/site,ro --env PYTHONPATH=/site "
+    f"--no-healthcheck --entrypoint python3 {IMAGE}"
+)
+
+
+def assert_containers_connect(terminal: Terminal, lines: list[str]) -> None:
+    options = below("Connect a container", lines)
+    for arguments in ([PIKA], [CELERY], [CELERY, celery_setting(lines)]):
+        assert ARRIVED in terminal.type(f"docker run --rm {options} {WITH_CLIENTS} -c {shlex.join(arguments)}").split()
+
+    terminal.type(below("Connect a service", lines))
+    job = "docker service create --quiet --name shop --mode replicated-job --restart-condition none --no-resolve-image"
+    program = shlex.join([PIKA + CELERY, celery_setting(lines)])
+    terminal.type(f"timeout 120 {job} {below('Connect a service', lines, 2)} {WITH_CLIENTS} -c {program}")
+    assert terminal.type("docker service logs --raw shop").split() == [ARRIVED] * 2
+
+
+def test_the_printed_lines_work_and_short_lived_certificates_are_extended(images: Images, tmp_path: Path) -> None:
+    with Swarm(1, images) as swarm:
+        host = swarm.manager
+        terminal = Terminal(host, tmp_path)
+        terminal.type("rmqcluster init --single-host --no-tasks")
+        assert_containers_connect(terminal, closing(terminal.type(f"python -c {shlex.quote(PROGRAM)} up 2>&1")))
+        old_ca = shutil.copy(tmp_path / "tls/fog/ca.pem", tmp_path / "old-ca.pem")
+
+        environment.set_values(tmp_path / ".env", {"PUBLISH": "1"})
+        output = terminal.type("rmqcluster up 2>&1")
+
+        assert sorted(restarted(output)) == ["rabbitmq1", "rabbitmq2", "rabbitmq3"]
+        for port in (5671, 5670, 5669):
+            with socket.create_connection((host.address, port), 20) as plain:
+                context = ssl.create_default_context(cafile=old_ca)
+                served = context.wrap_socket(plain, server_hostname=host.address).getpeercert(binary_form=True)
+            assert not contents.ends_too_soon(ssl.DER_cert_to_PEM_cert(served or b"").encode())
+        setup = f"export DOCKER_HOST={host.environment()['DOCKER_HOST']}"
+        printed_lines.assert_clients_work(closing(output), tmp_path, setup=setup)
