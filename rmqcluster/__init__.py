@@ -2,6 +2,6 @@
 
 from rmqcluster import _moved
 
-__version__ = "0.18.2"
+__version__ = "0.19.0"
 
 _moved.install()

@@ -51,6 +51,11 @@ class PlanOptions:
     reuse_secrets: bool = False  # deploy even secrets that an earlier rotation has replaced
     reclaim_volumes: bool = False  # take over volumes that were deployed with another .env
 
+    @property
+    def shows_offers(self) -> bool:
+        """Whether the plan offers safer settings, which only `up --plan` does."""
+        return self.only_plan and self.offers_correction
+
 
 def plan_options(function: F) -> F:
     """Add `--plan`, `--json` and `--yes` to a command, which gets them as `options`, a `PlanOptions`."""

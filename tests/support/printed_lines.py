@@ -75,6 +75,13 @@ def in_fresh_shell(script: str, directory: Path, before: Sequence[str] = ()) -> 
     return subprocess.run([*before, *shell], cwd=directory, capture_output=True, text=True, timeout=180, check=False)
 
 
+def exported(lines: Sequence[str], directory: Path) -> dict[str, str]:
+    """Return the variables that the lines for AMQP clients and Celery set."""
+    script = [below("Connect any AMQP client", lines), below("Connect Celery", lines), "env -0"]
+    entries = in_fresh_shell("\n".join(script), directory).stdout.split("\0")
+    return dict(entry.split("=", 1) for entry in entries if entry)
+
+
 def assert_clients_work(lines: Sequence[str], directory: Path, before: Sequence[str] = (), setup: str = "") -> None:
     """Pass a message through a cluster with TLS, with each line that is for a shell. `setup` precedes `env`."""
     npm = ["npm", "install", "--silent", "--ignore-scripts", "--no-audit", "--prefix", directory / "node"]

@@ -8,7 +8,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -34,23 +34,25 @@ if GLOBAL_QOS in os.environ:  # Earlier releases of kombu answer this for every 
     pyamqp.Transport.qos_semantics_matches_spec = lambda *_: False
 
 
-def run_unconfigured_programs(environment: Mapping[str, str], wipe_a_member: Callable[[], None] | None = None) -> None:
+def run_unconfigured_programs(
+    environment: Mapping[str, str], wipe_a_member: Callable[[], None] | None = None, before: Sequence[str] = ()
+) -> None:
     """Run pika's tutorials, Celery, a priority queue and a delay queue, and fail unless each gets all its messages.
 
     `environment` has AMQP_URL, CELERY_BROKER_URL and whatever TLS needs. `wipe_a_member` is called while plain durable
     queues hold confirmed messages. It destroys a member's data, preferably of the one in AMQP_URL, and returns when
-    the cluster is whole again. The programs delete their queues, so they can run again.
+    the cluster is whole again. The programs delete their queues, so they can run again. `before` may enter a namespace.
     """
     for program in (tutorials, priorities, delayed_jobs, celery_tasks, celery_with_global_qos, fill_plain_queues):
-        _run(program, environment)
+        _run(program, environment, before)
     if wipe_a_member is not None:
         wipe_a_member()
-    _run(empty_plain_queues, environment)
+    _run(empty_plain_queues, environment, before)
 
 
-def _run(program: Callable[[], None], environment: Mapping[str, str]) -> None:
+def _run(program: Callable[[], None], environment: Mapping[str, str], before: Sequence[str]) -> None:
     done = subprocess.run(
-        [sys.executable, "-m", MODULE, program.__name__],
+        [*before, sys.executable, "-m", MODULE, program.__name__],
         env={"PATH": os.defpath, **environment},
         cwd=PROJECT,
         stdout=subprocess.PIPE,

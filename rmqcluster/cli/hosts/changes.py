@@ -25,6 +25,7 @@ from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import Consent, RolloutPlan
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, REDIS_PASS, chosen, is_continued
+from rmqcluster.deploy.rollout.safer_defaults import with_offers
 from rmqcluster.deploy.rollout.text import refusal_text
 from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.errors import ConfigurationError, OperationRefused
@@ -182,6 +183,8 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
         plan = change.plan(remove_leftovers=options.remove_leftovers)
     if redis_plan and plan.refusals:
         raise OperationRefused("\n  ".join(["Redis is in place, but the rest was refused:", *plan.refusals]))
+    if options.shows_offers:
+        plan = with_offers(plan, fleet.project.variables, fleet.project.size, is_on_hosts=True)
     code = rollout.show(plan, options, unchanged="up to date", where=target.name)
     if options.only_plan:
         return code

@@ -35,6 +35,7 @@ from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import RolloutPlan
 from rmqcluster.deploy.rollout.planner import expiry_refusals
 from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.deploy.rollout.safer_defaults import with_offers
 from rmqcluster.deploy.rollout.survey import Survey
 from rmqcluster.deploy.swarm import app_image
 from rmqcluster.deploy.swarm.deploy import (
@@ -220,6 +221,8 @@ def roll_out(
                 plan = replace(plan, warnings=(*plan.warnings, *_about_returning(secret_history.returning, dotenv)))
             if plan.steps and not options.as_json:
                 plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, inside.engine)))
+            if options.shows_offers:
+                plan = with_offers(plan, prepared.given.variables, prepared.project.size, is_on_hosts=False)
             code = rollout.show(plan, options, unchanged=UP_TO_DATE, where=_where(inside))
             if options.only_plan:
                 return code

@@ -1,0 +1,24 @@
+"""What `up --plan` offers a cluster whose `.env` is of an earlier release."""
+
+import pytest
+
+from rmqcluster.deploy.rollout.model import RolloutPlan
+from rmqcluster.deploy.rollout.safer_defaults import with_offers
+
+
+def offered(variables, size=3, is_on_hosts=False):
+    plan = with_offers(RolloutPlan(), {"RMQCLUSTER_COPY_RESULTS": "true", **variables}, size, is_on_hosts=is_on_hosts)
+    return [line.strip().partition(":")[0] for line in plan.afterwards[1:]]
+
+
+def test_tls_is_offered_in_the_form_that_closes_no_port():
+    assert offered({"TLS": ""}) == ["TLS=both", "RMQCLUSTER_QUORUM_VHOSTS=all"]
+
+
+@pytest.mark.parametrize(("tls", "vhosts"), [("1", "all"), ("0", "none")])
+def test_any_decision_ends_an_offer(tls, vhosts):
+    assert offered({"TLS": tls, "RMQCLUSTER_QUORUM_VHOSTS": vhosts}) == []
+
+
+def test_some_offers_depend_on_the_cluster():
+    assert offered({}, 5, is_on_hosts=True)[2:] == ["RMQCLUSTER_REPLICAS_MAX=7", "RMQCLUSTER_HTTP_LOGIN=true"]
