@@ -157,6 +157,9 @@ CONNECTIONS_MAX = _general.shown("RMQCLUSTER_CONNECTIONS_MAX", None, parse.whole
 the limit. If not set, new accounts have none, and existing ones keep theirs"""
 TASKS = _node.shown("RMQCLUSTER_TASKS", "false", parse.boolean, services=MEMBERS)
 """provision the exchanges and queues of tasks even if the definitions file lacks them"""
+COPY_RESULTS = _general.shown("RMQCLUSTER_COPY_RESULTS", None, parse.boolean, services=MEMBERS)
+"""whether the results of tasks are copied to the queues results.*, which then drop their oldest message when full;
+with false, they refuse publishers instead. If not set, they are copied"""
 ADVERTISED_HOST = _node.shown("RMQCLUSTER_ADVERTISED_HOST", None, parse.host)
 """the host at which stream clients reach this member; by default its own host name"""
 ADVERTISED_STREAM_PORT = _node.shown("RMQCLUSTER_ADVERTISED_STREAM_PORT", None, parse.port)
