@@ -52,7 +52,7 @@ def test_ordinary_programs_work_and_survive_a_wiped_member(tmp_path: Path) -> No
 
         def wipe_the_first_member() -> None:
             shop.hosts["mq1"].type(
-                "systemctl stop rmqcluster; rm -r /var/lib/rabbitmq/mnesia/*; systemctl start rmqcluster"
+                "systemctl stop rmqcluster && rm -r /var/lib/rabbitmq/mnesia/* && systemctl start --no-block rmqcluster"
             )
             shop.type("wait", "--whole")
 
