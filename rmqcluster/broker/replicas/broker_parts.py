@@ -12,15 +12,18 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from rmqcluster.broker.erlang import ON_NODES, as_json, called, function, json_answer, quoted
+from rmqcluster.cluster.core.queues.facts import QueueFacts, ReplicaName
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 
 CALL_SECONDS = 5.0
 REBUILD_SECONDS = 120.0
+SETTLE_SECONDS = 40.0
 FOLLOW_SECONDS = 30.0  # to check all segments of a stream for a gap
 TOOL_SECONDS = 20.0  # what the command-line tool that evaluates an expression may add to its time
 _DOWN_PARTS = function("parts/down_parts")
 _COUNT_TRY = function("parts/count_try")
-_START = function("parts/start_parts")
+_START = f"fun(Asked) -> {called(function('parts/start_parts'), 'Asked', function('streams/start_coordinator'))} end"
+_SETTLE = function("replicas/settle_unlisted")
 _REBUILD = {PartKind.REPLICA: function("parts/rebuild_replica"), PartKind.STREAM: function("streams/rebuild_replica")}
 _IS_UNBROKEN = function("streams/is_unbroken")
 
@@ -52,6 +55,14 @@ def rebuild(replica: DownPart) -> str:
     return _expression(_REBUILD[replica.kind], [replica.node], [replica.vhost, replica.name], REBUILD_SECONDS)
 
 
+def settle(node: str, queues: Iterable[QueueFacts]) -> str:
+    """Return the expression that lists or removes the unlisted replicas that these quorum queues have on `node`.
+
+    That broker answers with the virtual host, the name and the reason for each replica that it has left as it is.
+    """
+    return _expression(_SETTLE, [node], [[[queue.vhost, queue.name] for queue in queues]], SETTLE_SECONDS)
+
+
 def is_unbroken(nodes: Iterable[str], vhost: str, stream: str) -> str:
     """Return the expression that checks these brokers' replicas of a stream. Each without a gap answers true."""
     return _expression(_IS_UNBROKEN, nodes, [vhost, stream], FOLLOW_SECONDS)
@@ -72,6 +83,14 @@ def parse_down(by_node: Mapping[str, Any]) -> tuple[DownPart, ...]:
         DownPart(node, **{**fields, "kind": PartKind(fields["kind"]), "state": PartState(fields["state"])})
         for node, answer in sorted(by_node.items())
         for fields in (unknown_parts if answer is None or answer["down"] is None else answer["down"])
+    )
+
+
+def parse_unlisted(by_node: Mapping[str, Any]) -> frozenset[ReplicaName]:
+    """Return the replicas that their queues' records do not list, from the answer to `READ`."""
+    answers = {node: answer for node, answer in by_node.items() if answer is not None}
+    return frozenset(
+        (vhost, name, node) for node, answer in answers.items() for vhost, name in answer.get("unlisted", ())
     )
 
 

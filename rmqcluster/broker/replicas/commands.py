@@ -15,11 +15,11 @@ from typing import Protocol, TypeVar
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.broker.erlang import as_json, function, json_call
-from rmqcluster.broker.replicas import disks, federation, inspection, stream_coordinator
+from rmqcluster.broker.replicas import broker_parts, disks, federation, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
 from rmqcluster.cluster.core.queues import churn, facts, growth
 from rmqcluster.cluster.core.queues.copies import CopyHistory
-from rmqcluster.cluster.core.queues.facts import Move, QueueFacts, QueueHistory, QueueKind, QueueReport
+from rmqcluster.cluster.core.queues.facts import Move, QueueFacts, QueueHistory, QueueKind, QueueReport, ReplicaName
 from rmqcluster.cluster.core.queues.pacing import CopyTurns
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
@@ -96,6 +96,7 @@ class Replicas:
         self._history = QueueHistory()
         self._copies = CopyHistory()
         self._ages = churn.QueueAges()
+        self._refusals: dict[ReplicaName, str] = {}  # from the last `grow`, if that was given up
 
     def queues(self, deadline_seconds: float = inspection.DEADLINE_SECONDS, *, with_disks: bool = False) -> QueueReport:
         """Inspect all queues: return their replicas, their leaders, and which replicas have caught up.
@@ -105,6 +106,7 @@ class Replicas:
         it. The stream coordinator is asked only while a stream lacks its writer or a replica on a running member.
         """
         report = self._ages.judge(self._confirmed_report(deadline_seconds), self._monotonic())
+        report = replace(report, refusals=self._refusals)
         if any(queue.is_interrupted_stream(report.running) for queue in report.queues):
             with suppress(CommandFailed):  # The coordinator's state then stays unknown, which starts no repair.
                 expression = stream_coordinator.lost_actions(report.running)
@@ -143,29 +145,34 @@ class Replicas:
 
         It does not wait for any copy. A replica stays missing, without an error, if there is no such member, if it has
         to wait for its turn, or if GROW_SECONDS were spent on others. Replicas that an interrupted `forget` has left on
-        former members are removed first, because they count as voters. Raises CommandFailed if it stops making
-        progress.
+        former members are removed first, because they count as voters. Unlisted replicas are settled first too, because
+        RabbitMQ adds none where one runs. Raises CommandFailed if it stops making progress, and later reports then have
+        RabbitMQ's reasons.
         """
         report = self.queues()
         progress_at = self._monotonic()
         ends_at = progress_at + GROW_SECONDS
         placed_before = _placed(report)
         most_placed = placed_before
+        refusals: dict[ReplicaName, str] = {}
         while missing_count := growth.missing_count(report, report.running - report.drained, self._default_target):
             if self._monotonic() - progress_at >= _PROGRESS_SECONDS:
+                self._refusals = refusals
                 self._pass_turn_on(report)
                 raise CommandFailed(f"{missing_count} replicas of queues could not be added yet")
             for node in sorted({stray for _, stray in facts.strays(report)}):
                 self._take_off(report, node, delete=False)
+            refusals = self.settle_unlisted(report)
             for replicas in _chunks(self._growth(report).starting, GROWN_AT_ONCE):
                 if self._monotonic() >= ends_at and _placed(self.look()) > placed_before:
                     return
-                self._add(replicas)
+                refusals = self._add(replicas) | refusals
             self._sleep(_POLL_SECONDS)
             report = self.queues()
             if _placed(report) > most_placed:
                 most_placed = _placed(report)
                 progress_at = self._monotonic()
+        self._refusals = {}
 
     def _growth(self, report: QueueReport) -> growth.GrowthPlan:
         return growth.plan(report, report.running - report.drained, self._default_target)
@@ -220,6 +227,19 @@ class Replicas:
             raise CommandFailed(
                 f"moving the stream coordinator did not bring back the replicas of {listed(still_interrupted)}"
             )
+
+    def settle_unlisted(self, report: QueueReport) -> dict[ReplicaName, str]:
+        """List or remove as many of the report's unlisted replicas as fit into one round; see `growth.unsettled`.
+
+        Return the reason for each one that was left as it is.
+        """
+        replicas = growth.unsettled(report, report.running - report.drained)[:TAKEN_AT_ONCE]
+        refusals: dict[ReplicaName, str] = {}
+        for node in sorted({node for _, node in replicas}):
+            expression = broker_parts.settle(node, (queue for queue, holder in replicas if holder == node))
+            by_node = self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS)
+            refusals |= _reasons(by_node.get(node) if isinstance(by_node, dict) else None, node)
+        return refusals
 
     def take(self, steps: Steps) -> None:
         """Carry out as many of these steps as fit into one round. The next inspection shows what remains."""
@@ -370,13 +390,18 @@ class Replicas:
             expression = json_call(_DELETE_STREAMS, as_json(node), as_json(chunk))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
 
-    def _add(self, replicas: Sequence[Replica]) -> None:
-        """Add these replicas. Give the large ones last, because a member is slow to start one while it receives."""
+    def _add(self, replicas: Sequence[Replica]) -> dict[ReplicaName, str]:
+        """Add these replicas, and return RabbitMQ's reason for each one that it refused.
+
+        Give the large ones last, because a member is slow to start one while it receives.
+        """
+        refusals: dict[ReplicaName, str] = {}
         for (kind, node, vhost), all_names in _grouped(replicas).items():
             add_function = _ADD_MEMBERS if kind is QueueKind.QUORUM else _ADD_STREAMS
             for names in _chunks(all_names, GROWN_AT_ONCE):
                 expression = json_call(add_function, as_json(node), as_json(vhost), as_json(names))
-                self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS)
+                refusals |= _reasons(self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS), node)
+        return refusals
 
     def _while_shrinking(
         self, seconds: float, poll: Callable[[], Sequence[T]], act: Callable[[Sequence[T]], None]
@@ -404,12 +429,18 @@ class Replicas:
                 raise CommandFailed("another rebalance of queues is in progress (rebalance_in_progress)")
 
 
+def _reasons(answer: object, node: str) -> dict[ReplicaName, str]:
+    """Parse a broker's list of the queues whose replicas on `node` it could not change, each with the reason."""
+    return {(vhost, name, node): reason for vhost, name, reason in answer} if isinstance(answer, list) else {}
+
+
 def _placed(report: QueueReport) -> int:
-    """Return a count that rises when a replica is added, or a stray one removed.
+    """Return a count that rises when a replica is added, an unlisted one settled, or a stray one removed.
 
     The number of missing replicas need not fall then, because further ones become due as earlier ones are done.
     """
-    return sum(len(queue.members & report.members) for queue in report.queues) - len(facts.strays(report))
+    listed_count = sum(len(queue.members & report.members) for queue in report.queues)
+    return listed_count - len(facts.strays(report)) - len(report.unlisted)
 
 
 def _spreading(report: QueueReport) -> tuple[Move, ...]:

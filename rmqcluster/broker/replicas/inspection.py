@@ -103,6 +103,7 @@ def parse(answer: object, node: str) -> QueueReport:
             migration=_migration(*answer["migration"]) if answer.get("migration") else None,
             plugin_data=plugin_tables.parse(answer.get("plugins", {}), members),
             down_parts=broker_parts.parse_down(parts),
+            unlisted=broker_parts.parse_unlisted(parts),
             repair_tries=broker_parts.parse_tries(parts),
             stranded=tuple(
                 StrandedQueues(home, count, tuple(labels), tuple(exchanges))

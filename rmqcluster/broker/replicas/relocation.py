@@ -161,6 +161,7 @@ class Relocation:
             report = self._replicas.queues(with_disks=True)
             if reason := placement.why_not_move(report, report.drained - {self._node}):
                 raise CommandFailed(reason)
+            self._replicas.settle_unlisted(report)  # An interrupted move may have left one where the next should go.
             planned = plan(report)
             changed_at = max(changed_at, report.copied_at)
             # Under load the plan changes all the time, which must not hide a copy that hangs.

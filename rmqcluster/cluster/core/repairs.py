@@ -40,6 +40,8 @@ MOVE_COORDINATOR = (
 START_REPLICAS = (
     "[ra:restart_server(quorum_queues, {R, node()}) || Q <- rabbit_amqqueue:list(), {R, _} <- [amqqueue:get_pid(Q)]]."
 )
+# RabbitMQ adds a member that the coordinator lacks within a minute, with a new log.
+REPLACE_COORDINATOR = "C = rabbit_stream_coordinator, ra:remove_member([{C, N} || N <- nodes()], {C, node()})."
 START_SHOVELS = "supervisor:restart_child(rabbit_shovel_sup, rabbit_shovel_dyn_worker_sup_sup)."
 # This one tries once more to start each vhost, and moves its files aside only if that fails.
 SET_VHOSTS_ASIDE = (
@@ -87,6 +89,13 @@ REPAIRS = (
         partial(part_faults.to_restart, PartKind.REPLICA),
         "a replica has stopped",
         lambda node, *_: Advice("run: ", rabbitmqctl(node, f"eval '{START_REPLICAS}'")),
+    ),
+    Repair(
+        OperationKind.RESTART_REPLICAS,
+        partial(part_faults.to_restart, PartKind.COORDINATOR),
+        "a replica of the stream coordinator is down",
+        lambda node, *_: Advice("have RabbitMQ replace it: ", rabbitmqctl(node, f"eval '{REPLACE_COORDINATOR}'")),
+        caution="only while it runs on all other members, ",
     ),
     Repair(
         OperationKind.RESTART_VHOSTS,

@@ -35,6 +35,7 @@ class Tools:
     now: float = 0.0
     disk: dict[str, object] = field(default_factory=lambda: dict(DISK))
     measurements: int = 0
+    unlisted: set[str] = field(default_factory=set)  # RabbitMQ adds no replica on these members
 
     def run(self, tool: str, *arguments: str, deadline_seconds: float) -> str:
         self.done.append(" ".join((tool, *arguments)))
@@ -51,15 +52,26 @@ class Tools:
             row = ["/", "q", "quorum", True, self.leader, *([sorted(self.replicas)] * 3), None, False, *HELD, {}]
             nodes = {"members": sorted(self.members), "running": sorted(self.running & self.members), "drained": []}
             nodes |= {"room": [], "provisioned": ["", []]}
-            return {**nodes, "queues": [row]}
+            parts = {
+                node: {"down": [], "tries": [], "unlisted": [["/", "q"]] if node in self.unlisted else []}
+                for node in nodes["running"]
+            }
+            return {**nodes, "queues": [row], "parts": parts}
+        if "nobody@nowhere" in expression:
+            node = next(one for one in (A, B, C) if as_json([one]) in expression)
+            self.done.append(f"settle {node}")
+            self.unlisted -= {node} if self.works else set()
+            return {node: [] if self.works else [["/", "q", "timeout"]]}
         if expression == disks.EXPRESSION:
             self.measurements += 1
             return dict.fromkeys(self.running, self.disk)
         if "rabbit_quorum_queue:grow(" in expression:
             node = next(one for one in (A, B, C) if as_json(one) in expression)
             self.done.append(f"grow {node}")
-            self.replicas |= {node} if self.works else set()
-            return None
+            if node in self.unlisted or not self.works:
+                return [["/", "q", "already_started" if node in self.unlisted else "enospc"]]
+            self.replicas.add(node)
+            return []
         if "rabbit_amqqueue:delete(" in expression:
             self.done.append("delete")
             self.replicas.clear()
@@ -101,6 +113,27 @@ def test_grow_that_makes_no_progress_is_given_up() -> None:
     with pytest.raises(CommandFailed, match="2 replicas of queues could not be added"):
         acts(tools).grow()
     assert tools.now < 60
+
+
+def test_grow_first_settles_what_an_interrupted_addition_has_left() -> None:
+    tools = Tools(replicas={A, B}, unlisted={C})
+    acts(tools).grow()
+
+    assert tools.done == ["settle rabbit@c", "grow rabbit@c"]
+    assert tools.replicas == {A, B, C}
+
+
+def test_reports_have_the_reasons_for_failed_growth_until_it_succeeds() -> None:
+    """Where a replica could not be settled, that is the cause, and `already_started` only follows from it."""
+    tools = Tools(unlisted={C}, works=False)
+    replicas = acts(tools)
+    with pytest.raises(CommandFailed):
+        replicas.grow()
+    assert replicas.queues().refusals == {("/", "q", B): "enospc", ("/", "q", C): "timeout"}
+
+    tools.works = True
+    replicas.grow()
+    assert not replicas.queues().refusals
 
 
 @pytest.mark.parametrize(

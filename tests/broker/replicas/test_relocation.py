@@ -31,6 +31,9 @@ class Broker:
     def take(self, steps):
         self.done.append("take")
 
+    def settle_unlisted(self, seen):
+        self.done += [f"settle {node}" for _, _, node in seen.unlisted]
+
     def forget(self, node):
         self.done.append(f"forget {node}")
 
@@ -85,6 +88,14 @@ def test_spreading_returns_what_has_no_room():
     left = broker.relocation.spread()
 
     assert (left.labels, [replica.node for replica in left.withheld], broker.done) == ((), [B], [])
+
+
+def test_what_an_interrupted_move_has_left_is_settled_before_the_next():
+    left_behind = replace(report(queue(members={A, C})), unlisted=frozenset({("/fog", "tasks", B)}))
+    broker = Broker(lambda now: left_behind if now < 1 else report(queue()))
+    broker.relocation.spread()
+
+    assert broker.done == [f"settle {B}", "take"]
 
 
 def test_nothing_moves_once_a_member_is_down():

@@ -1,6 +1,7 @@
 %% Lists the parts of this broker that do not work, and the repairs that were tried (see count_try.erl). A part is a
-%% virtual host, a listener, a plugin's shovels or federation links, or a replica, and has the fields of `DownPart`.
-%% `down` is null if they cannot be read.
+%% virtual host, a listener, a plugin's shovels or federation links, a replica, or this broker's server of the stream
+%% coordinator, and has the fields of `DownPart`. `down` is null if they cannot be read.
+%% `unlisted` has [VHost, Name] for each quorum queue that has a replica here, although its record does not say so.
 %% QuorumQueues has {RaServer, QueueName, Nodes} for each quorum queue. A broker that is booting or drained stops parts
 %% on purpose, so it lists none.
 fun(QuorumQueues) ->
@@ -121,9 +122,30 @@ fun(QuorumQueues) ->
             [Part] <- [catch StreamDamage(Queue)]]
     end,
 
+    %% The stream coordinator is down here if it does not run, although it has files here or another server counts on it.
+    %% Otherwise the cluster has never had a stream, or this member is new and RabbitMQ is about to add it.
+    Coordinator = fun() ->
+        Name = rabbit_stream_coordinator,
+        IsExpected = fun() ->
+            ra_directory:uid_of(coordination, Name) =/= undefined orelse lists:member({Name, node()}, [Server
+                || {ok, {ok, Servers, _}} <- erpc:multicall(nodes(), ra, members, [{local, Name}, 1000], 1000),
+                   Server <- Servers])
+        end,
+        [#{kind => coordinator, state => stopped} || whereis(Name) =:= undefined, IsExpected()]
+    end,
+
+    %% A diverged replica has a repair of its own.
+    Unlisted = fun() ->
+        Elsewhere = [Queue || {_, _, Nodes} = Queue <- QuorumQueues, not lists:member(node(), Nodes)],
+        Here = maps:from_list([Entry || Elsewhere =/= [], Entry <- ra_directory:list_registered(quorum_queues)]),
+        [[VHost, Name] || {{RaName, _}, {resource, VHost, queue, Name}, _} <- Elsewhere,
+            is_map_key(RaName, Here), not lists:member(RaName, Diverged)]
+    end,
+
     Serves = rabbit_boot_state:get() =:= ready andalso not rabbit_maintenance:is_being_drained_local_read(node()),
-    #{down => try [Part || Serves, Part <- VHosts() ++ Listeners() ++ Plugins() ++ Replicas() ++ Streams()]
-            catch _:_ -> null end,
+    Kinds = [VHosts, Listeners, Plugins, Replicas, Streams, Coordinator],
+    #{down => try [Part || Serves, PartsOfKind <- Kinds, Part <- PartsOfKind()] catch _:_ -> null end,
+      unlisted => try [Queue || Serves, Queue <- Unlisted()] catch _:_ -> [] end,
       tries => [[Kind, Label, Now - At]
           || {Kind, Label, At, Until} <- application:get_env(rmqcluster, repair_tries, []), Until > Now]}
 end.

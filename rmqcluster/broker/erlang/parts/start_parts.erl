@@ -1,7 +1,8 @@
 %% Starts these stopped parts of this broker, each given as [Kind, VHost, Name] (see down_parts.erl). It does not wait;
 %% the next inspection shows the result.
 %% Each part starts in a process of its own, because loading its data may take longer than any deadline.
-fun(Parts) ->
+%% StartCoordinator is streams/start_coordinator.erl.
+fun(Parts, StartCoordinator) ->
     ready = rabbit_boot_state:get(),
     false = rabbit_maintenance:is_being_drained_local_read(node()),
     WatchMs = 600000,
@@ -87,6 +88,8 @@ fun(Parts) ->
             Started = [Id || Sup <- [rabbit_federation_sup, rabbit_exchange_federation_sup, rabbit_queue_federation_sup],
                 is_pid(whereis(Sup)), Id <- [x_links, q_links], {ok, _} <- [supervisor:restart_child(Sup, Id)]],
             lists:foreach(StartLinks, Started);
+        ([<<"coordinator">>, _, _]) ->
+            StartCoordinator();
         ([<<"replica">>, VHost, Name]) ->
             {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
             StartReplica({element(1, amqqueue:get_pid(Queue)), node()})

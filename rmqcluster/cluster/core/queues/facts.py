@@ -193,6 +193,10 @@ class QueueReport:
     receiving: frozenset[ReplicaName] = frozenset()  # the replicas whose copy has advanced lately
     # The members that cannot choose the type of a queue whose declaration names none, though a vhost needs that.
     without_type_choice: frozenset[str] = frozenset()
+    # The replicas that a member has, but that their quorum queue does not list: an addition or a removal was cut short.
+    unlisted: frozenset[ReplicaName] = frozenset()
+    # RabbitMQ's reason for each replica that could not be added or settled, when growth was last given up.
+    refusals: Mapping[ReplicaName, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

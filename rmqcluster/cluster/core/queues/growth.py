@@ -80,14 +80,41 @@ def missing(report: QueueReport, running: frozenset[str], default: int = 3) -> t
 
 @cache_last
 def missing_count(report: QueueReport, running: frozenset[str], default: int = 3) -> int:
-    """Return how many replicas are to be added, or to be removed from nodes that are no longer members.
+    """Return how many replicas are to be added, settled, or removed from nodes that are no longer members.
 
     Withheld replicas do not count, except on a member that arrived after the inspection. Its disk was just not measured
     yet, and the operation that adds replicas inspects again. Nor do replicas count while they wait for their turn.
     """
     planned = plan(report, running, default)
     unmeasured = sum(replica.node not in report.running for replica in planned.withheld)
-    return sum(len(growth.names) for growth in planned.due) + unmeasured + len(strays(report))
+    return len({*planned.starting, *unsettled(report, running)}) + unmeasured + len(strays(report))
+
+
+def unsettled(report: QueueReport, running: frozenset[str]) -> tuple[tuple[QueueFacts, str], ...]:
+    """Return the unlisted replicas on `running` nodes that can be settled now, each as its queue and node.
+
+    To *settle* one is to list it if its Raft group counts it, and otherwise to remove it. Only a group with a leader
+    and a majority can tell which.
+    """
+    if not report.unlisted:
+        return ()
+    working = (queue for queue in report.queues if queue.leader and len(queue.online) > len(queue.members) // 2)
+    return tuple(
+        (queue, node)
+        for queue in working
+        for node in sorted(running - queue.members)
+        if (queue.vhost, queue.name, node) in report.unlisted
+    )
+
+
+def refused(report: QueueReport, default: int) -> tuple[tuple[QueueFacts, str, str], ...]:
+    """Return the queue, the node and the reason of each replica at which growth has failed, and that is still due."""
+    if not report.refusals:
+        return ()
+    usable = report.running - report.drained
+    due = dict.fromkeys((*plan(report, usable, default).starting, *unsettled(report, usable)))
+    reasons = ((queue, node, report.refusals.get((queue.vhost, queue.name, node))) for queue, node in due)
+    return tuple((queue, node, reason) for queue, node, reason in reasons if reason is not None)
 
 
 def withheld(report: QueueReport, default: int = 3) -> tuple[Withheld, ...]:

@@ -28,6 +28,7 @@ from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 LEFTOVERS_SHOWN = 8  # as many as fit into a note together with its command
 LIST_CHARACTERS = 180  # a note is cut off at 400 characters, which must leave room for the command at its end
 EXAMPLE_CHARACTERS = 75
+REASON_CHARACTERS = 100
 STUCK_LABELS_MAX = 50  # limited, because the labels are sent with every announcement
 LABEL_CHARACTERS = 150
 BIGGEST_SHOWN = 2
@@ -74,6 +75,7 @@ def in_words(
         *_stranded(report),
         *_stuck(report),
         *plugin_data.notes(report.plugin_data),
+        *_refused(report, default),
         *_replicas(report, default),
         *_unproven(report),
         *_withheld(report, default),
@@ -212,6 +214,18 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
     ]:
         count = _many(len(single_labels), "single-replica queue")
         yield QueueNote(f"{count}: {_listed(single_labels)}", kind=NoteKind.SINGLE_REPLICA)
+
+
+def _refused(report: QueueReport, default: int) -> Iterator[QueueNote]:
+    """Yield a note about replicas that RabbitMQ keeps refusing, with its reason for the first of them."""
+    if refused := growth.refused(report, default):
+        queue, node, why = refused[0]
+        first = f"{queue.label[:EXAMPLE_CHARACTERS]} on {node} ({printable(why)[:REASON_CHARACTERS]})"
+        advice = steps(
+            Advice(f"remove the cause, which the log of {node} should show: ", Command(f"logs {node}")),
+            Advice("if it shows none, restart that broker: ", Command(f"restart-broker {node}")),
+        )
+        yield QueueNote(f"growth KEEPS FAILING: {first}{and_more(len(refused) - 1)}", advice)
 
 
 def _withheld(report: QueueReport, default: int) -> Iterator[QueueNote]:

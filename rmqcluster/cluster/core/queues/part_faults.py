@@ -11,7 +11,7 @@ from rmqcluster.base.amounts import and_more
 from rmqcluster.base.commands import Advice, Command, orderly_restart, rabbitmqctl
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import damaged_streams
-from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, cache_last
+from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, cache_last
 from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.room import DiskRoom
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
@@ -53,9 +53,16 @@ def _replaceable(report: QueueReport) -> list[DownPart]:
 
 
 def replicas_to_repair(report: QueueReport) -> set[tuple[str, str, str]]:
-    """Return the virtual host, queue name and node of each quorum queue replica that needs a repair."""
-    replicas = (part for part in report.down_parts if part.kind is PartKind.REPLICA and part.needs_repair)
-    return {(replica.vhost, replica.name, replica.node) for replica in replicas}
+    """Return the virtual host, queue name and node of each replica that waits for a repair.
+
+    That is a quorum queue's replica that is down, or a stream's on a member whose stream coordinator is.
+    """
+    parts = [part for part in report.down_parts if part.needs_repair]
+    replicas = {(part.vhost, part.name, part.node) for part in parts if part.kind is PartKind.REPLICA}
+    for node in (part.node for part in parts if part.kind is PartKind.COORDINATOR):
+        streams = (queue for queue in report.queues if queue.kind is QueueKind.STREAM and node in queue.members)
+        replicas |= {(stream.vhost, stream.name, node) for stream in streams}
+    return replicas
 
 
 def works_with(queue: QueueFacts, nodes: frozenset[str], report: QueueReport) -> bool:
@@ -123,6 +130,9 @@ def notes(report: QueueReport, *, has_older_member: bool = False) -> Iterator[Qu
     if stopped := parts_in(PartState.STOPPED):
         advice = "" if any(part.lasting for part in stopped) else "wait: the monitor starts it if this lasts"
         yield QueueNote(f"clients are REFUSED: {_first(stopped)}", advice, NoteKind.REFUSING)
+    if coordinators := [part for part in report.down_parts if part.kind is PartKind.COORDINATOR]:
+        advice = "" if any(part.lasting for part in coordinators) else "wait: the monitor starts it if this lasts"
+        yield QueueNote(f"consumers of streams are REFUSED: {_first(coordinators)} is down", advice, NoteKind.REFUSING)
     yield from _recoveries([part for part in parts_in(PartState.STARTING) if part.lasting], has_older_member)
     if closed := parts_in(PartState.CLOSED):
         advice = steps(

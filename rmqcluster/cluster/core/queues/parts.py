@@ -19,6 +19,7 @@ class PartKind(StrEnum):
     LISTENER = auto()
     REPLICA = auto()  # a replica of a quorum queue
     STREAM = auto()  # a replica of a stream
+    COORDINATOR = auto()  # the broker's server of the stream coordinator, through which its consumers find streams
     SHOVELS = auto()  # the process that runs the dynamic shovels, and takes over those of a lost member
     FEDERATION = auto()  # the processes that do the same for federation links
 
@@ -62,6 +63,8 @@ class DownPart:
             return f"port {self.name} on {self.node}"
         if self.kind in (PartKind.SHOVELS, PartKind.FEDERATION):
             return f"{self.kind} on {self.node}"
+        if self.kind is PartKind.COORDINATOR:
+            return f"stream coordinator on {self.node}"
         if self.kind is PartKind.STREAM:
             return f"stream {shell_word(self.vhost)} {self.name} on {self.node}"
         return f"queue {shell_word(self.vhost)} {self.name} on {self.node}"
