@@ -66,6 +66,11 @@ _PATTERN = _Shape("a regular expression such as .*", _is_pattern)
 _TAGS = _Shape("a list or comma-separated text", lambda value: isinstance(value, list | str))
 _AGE = _Shape("a number and one of Y M D h m s, like 7D", lambda value: bool(re.fullmatch(r"\d+[YMDhms]", str(value))))
 _QUEUE_TYPES = ("classic", "quorum", "stream")
+# Exports have "undefined" or null for a vhost without one, and some have the type's module.
+_DEFAULT_TYPE = _Shape(
+    _one_of(*_QUEUE_TYPES).description,
+    lambda value: value in (*_QUEUE_TYPES, "undefined", "", None) or str(value).startswith("rabbit_"),
+)
 _EXCHANGE_TYPE = _Shape(
     "direct, fanout, topic, headers or a plugin's x-…",
     lambda value: value in ("direct", "fanout", "topic", "headers") or str(value).startswith("x-"),
@@ -76,8 +81,8 @@ _RIGHTS = {"user": _TEXT, "vhost": _ANY, "write": _PATTERN, "read": _PATTERN}
 _LASTING = {"name": _NAME, "vhost": _ANY, "durable": _FLAG, "auto_delete": _FLAG, "arguments": _ANY}
 # All fields that RabbitMQ 3.10 to 4.3 export.
 _FIELDS: dict[str, dict[str, _Shape]] = {
-    "vhosts": {"name": _NAME}
-    | dict.fromkeys(("description", "tags", "metadata", "limits", "default_queue_type", "tracing"), _ANY),
+    "vhosts": {"name": _NAME, "default_queue_type": _DEFAULT_TYPE}
+    | dict.fromkeys(("description", "tags", "metadata", "limits", "tracing"), _ANY),
     "users": {"name": _TEXT, "tags": _TAGS}
     | dict.fromkeys(("password", "password_hash", "hashing_algorithm", IMPLIED_ALGORITHM, "limits"), _ANY),
     "permissions": {**_RIGHTS, "configure": _PATTERN},
@@ -186,6 +191,8 @@ def _field_mistakes(section: str, row: Row) -> Iterator[str]:
     """Yield the mistakes in a row's own fields, and in the global parameters that rmqcluster itself reads."""
     yield from _value_mistakes(row, _FIELDS[section])
     yield from (f'has no "{name}"; add it' for name in _REQUIRED.get(section, ()) if name not in row)
+    if section == "vhosts" and isinstance(metadata := row.get("metadata"), dict):
+        yield from _value_mistakes(metadata, {"default_queue_type": _DEFAULT_TYPE})
     if section == "global_parameters" and row.get("name") == on_purpose.PARAMETER:
         yield from _value_mistakes(row, {"value": _Shape(on_purpose.FORM, on_purpose.is_well_formed)})
     if section == "global_parameters" and row.get("name") == intended.PARAMETER:
@@ -245,8 +252,24 @@ def _queue_mistakes(row: Row) -> Iterator[str]:
         yield 'has "x-dead-letter-routing-key" alone; add "x-dead-letter-exchange"'
     if kind == "stream" and (row.get("auto_delete") or row.get("exclusive")):
         yield "a stream can be neither auto_delete nor exclusive; set them to false"
-    if kind is None and row.get("type") in ("quorum", "stream"):
-        yield f'"type" does not choose the type of a queue; add "x-queue-type": "{row["type"]}" to its "arguments"'
+    if row.get("type") is not None:
+        yield from _type_mistakes(row["type"], kind)
+
+
+def _type_mistakes(written: object, kind: object) -> Iterator[str]:
+    """Yield a mistake if a queue's field "type", which RabbitMQ ignores, is not the `kind` that its arguments choose.
+
+    Exports have that field, and some name the type's module in it, such as `rabbit_quorum_queue`.
+    """
+    name = re.sub(r"^rabbit_(\w+)_queue$", r"\1", str(written))
+    meant = _closest_name(name.strip(), _QUEUE_TYPES)
+    if meant is None:
+        if not str(written).startswith("rabbit"):  # a plugin's type
+            yield f'"type" is {_shown(written)}, and does not choose the type of a queue; remove it'
+    elif kind is None and meant != "classic":
+        yield f'"type" does not choose the type of a queue; add "x-queue-type": "{meant}" to its "arguments"'
+    elif kind in _QUEUE_TYPES and kind != meant:
+        yield f'"type" is {_shown(written)}, but "x-queue-type" makes it a {kind} queue; correct one of them'
 
 
 def _policy_mistakes(row: Row, series: tuple[int, ...] | None) -> Iterator[str]:

@@ -42,11 +42,14 @@ _IDENTITY = {
 }
 # Without these fields, an import stops half-way with an obscure message (measured on 3.10.8).
 _DEFAULTS: dict[str, dict[str, object]] = {
-    "queues": {"auto_delete": False},
+    "queues": {"durable": True, "auto_delete": False},
     "exchanges": {"durable": True, "auto_delete": False},
 }
 # The exchanges that RabbitMQ creates in every virtual host.
 BUILT_IN = frozenset(f"amq.{name}" for name in ("direct", "fanout", "headers", "match", "topic", "rabbitmq.trace"))
+# The types of exchange that ignore a binding's routing key, and the built-in exchanges of those types.
+_KEYLESS_TYPES = ("fanout", "headers", "x-random", "x-recent-history")
+_KEYLESS_BUILT_IN = ("amq.fanout", "amq.headers", "amq.match")
 # Components, exchange types and policy keys that need a plugin, each with the part of that plugin's name which is
 # the same in all versions.
 _OF_PLUGINS = {
@@ -189,10 +192,30 @@ def _examined(document: object, vhost: str) -> tuple[Definitions | None, list[st
     definitions = compacted(_placed(definitions, document, vhost))
     if _STOCK_VHOST in _named_vhosts(definitions):
         definitions = with_vhost(definitions, _STOCK_VHOST)
+    if "bindings" in definitions:
+        definitions["bindings"] = _with_routing_keys(definitions)
     problems = list(_vhost_problems(definitions))
     for index, row in enumerate(definitions.get("queues", [])):
         problems += [f"queues[{index}] ({row['name']}): {problem}" for problem in _queue_problems(row)]
     return definitions, [*problems, *_binding_problems(definitions)]
+
+
+def _with_routing_keys(definitions: Definitions) -> list[dict[str, object]]:
+    """Return the bindings, with an empty routing key for each that has none and whose exchange needs none.
+
+    RabbitMQ would store a missing key as an atom, which no client could unbind.
+    """
+    keyless = {
+        (row.get("vhost"), row["name"]) for row in definitions.get("exchanges", []) if row.get("type") in _KEYLESS_TYPES
+    }
+
+    def needs_no_key(row: Mapping[str, object]) -> bool:
+        return (row.get("vhost"), row.get("source")) in keyless or row.get("source") in _KEYLESS_BUILT_IN
+
+    return [
+        {**row, "routing_key": ""} if row.get("routing_key") is None and needs_no_key(row) else row
+        for row in definitions["bindings"]
+    ]
 
 
 def _vhost_problems(definitions: Definitions) -> Iterator[str]:
