@@ -16,7 +16,6 @@ ABOUT = "delivery limit"
 OVERVIEW = "/api/overview?disable_stats=true&columns=rabbitmq_version,exchange_types"
 QUEUES = "/api/queues?columns=vhost,name,type,exclusive,arguments,policy,operator_policy,effective_policy_definition"
 EXCHANGES = "/api/exchanges?disable_stats=true&columns=vhost,name,type,arguments,policy"
-VHOSTS = "/api/vhosts?disable_stats=true&columns=name"
 DEFAULT_LIMIT = 20  # from RabbitMQ 4.0 on
 UNREACHED_LIMIT = 1_000_000  # a limit this high is meant as no limit
 NAMED_MAX = 20
@@ -42,11 +41,10 @@ def delivery_limits(ask: Callable[[str], object]) -> list[Finding]:
 
 
 def _findings(ask: Callable[[str], object]) -> Iterator[Finding]:
-    """Yield one finding for each risk, which names its queues, and one for the vhosts that cannot be checked."""
+    """Yield one finding for each risk, which names its queues."""
     version = as_numbers(str(as_mapping(ask(OVERVIEW)).get("rabbitmq_version")))
-    vhosts = ask(VHOSTS)
-    if version is None or not isinstance(vhosts, list):
-        raise BrokerUnavailable("the broker reports no version or no virtual hosts")
+    if version is None:
+        raise BrokerUnavailable("the broker reports no version")
     has_default = version >= (4, 0)
     exchanges = {(row["vhost"], row["name"]) for row in queue_rows(ask(EXCHANGES))}
     queues_by_risk: dict[Finding, list[str]] = {}
@@ -55,18 +53,13 @@ def _findings(ask: Callable[[str], object]) -> Iterator[Finding]:
             queues_by_risk.setdefault(risk, []).append(f"{row['vhost']} {row['name']}")
     for risk, labels in queues_by_risk.items():
         yield Finding(ABOUT, risk.level, f"{named(labels)}: {risk.found}", risk.fix)
-    # The monitoring account lists every virtual host, but sees into the provisioned ones only.
-    unseen = {str(as_mapping(row).get("name")) for row in vhosts} - {vhost for vhost, _ in exchanges}
-    if unseen and has_default:
-        text = f"not provisioned, so quorum queues there may drop a message after {DEFAULT_LIMIT} returns"
-        fix = 'add it to "vhosts" in the definitions file, or name it in MQ_APP<n>_VHOST'
-        yield Finding(ABOUT, Level.WARN, f"virtual host {named(unseen)}: {text}", fix)
 
 
 def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default: bool) -> Finding | None:
     """Return the finding for a quorum queue that drops messages at its delivery limit, or None.
 
-    The finding is UNKNOWN if the broker does not report the queue's policy yet. `has_default` means that this RabbitMQ
+    A queue that dead-letters at RabbitMQ's default limit is named too, as OK, because rmqcluster leaves that to it. The
+    finding is UNKNOWN if the broker does not report the queue's policy yet. `has_default` means that this RabbitMQ
     limits the deliveries of a queue that sets no limit.
     """
     if queue.get("effective_policy_definition") is None:
@@ -75,11 +68,12 @@ def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default:
     policy = as_mapping(queue["effective_policy_definition"])
     is_rmqclusters = OWN_QUEUE.search(str(queue["name"])) is not None
     exchange = None if is_rmqclusters else arguments.get("x-dead-letter-exchange", policy.get("dead-letter-exchange"))
-    if isinstance(exchange, str) and (queue["vhost"], exchange) in exchanges:
-        return None
     limits = [
         value for value in (arguments.get("x-delivery-limit"), policy.get("delivery-limit")) if isinstance(value, int)
     ]
+    if isinstance(exchange, str) and (queue["vhost"], exchange) in exchanges:
+        kept = Finding(ABOUT, Level.OK, f"a message is dead-lettered at RabbitMQ's default of {DEFAULT_LIMIT} returns")
+        return kept if has_default and not limits else None
     if limits or not has_default:
         # A negative limit means no limit to RabbitMQ 4, but is exceeded at once in 3.x.
         limit = min((max(value, 0) for value in limits if value >= 0 or not has_default), default=UNREACHED_LIMIT)
@@ -88,8 +82,7 @@ def _risk(queue: Row, exchanges: Collection[tuple[object, object]], has_default:
             fix = OWN_QUEUE_FIX
     elif operator_policy := queue.get("operator_policy"):
         limit = DEFAULT_LIMIT
-        # Both fixes below lift RabbitMQ's default limit, since DELIVERY_LIMIT is so high that it means "unlimited".
-        fix = f'add "delivery-limit": {DELIVERY_LIMIT} to the operator policy {shown(str(operator_policy))}'
+        fix = f"give the operator policy {shown(str(operator_policy))} a priority that no other of the queue's has"
     else:
         limit = DEFAULT_LIMIT
         vhost = str(queue["vhost"])

@@ -91,7 +91,7 @@ def test_rabbitmq_agrees_with_the_plan(member):
         "orders": dead_letters | {"max-length": 50} | lifted,
         ODD: {"dead-letter-exchange": "dlx"} | lifted,
         "plain": lifted,
-        "old": {"max-length": 50},
+        "old": {"max-length": 50} | lifted,
     }
 
     def effects():

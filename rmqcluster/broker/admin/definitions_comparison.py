@@ -25,6 +25,7 @@ from rmqcluster.broker.definitions.wanted_rows import History, Wanted
 from rmqcluster.broker.node.ctl import Ctl
 
 Complete = Callable[[Definitions | None], Definitions | None]  # adds the definitions that the settings call for
+_ON_REQUEST = (Action.REMOVE, Action.DISABLE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,7 @@ class Compared:
         return stored and Applied(stored.source, stored.files, stored.held)
 
     def changes(self, agreed: Collection[str] = ()) -> list[RowDifference]:
-        """Return the rows to import or remove, in the order in which that is done within each section.
+        """Return the rows to import, disable or remove, in the order in which that is done within each section.
 
         `agreed` has the keys of the drift that the operator wants corrected, and of the leftovers to remove.
         """
@@ -59,7 +60,7 @@ class Compared:
             for difference in self.differences
             if difference.is_due
             or (difference.action is Action.REMOVE and difference.cause is Cause.EDIT)
-            or (difference.key in agreed and (difference.is_importable or difference.action is Action.REMOVE))
+            or (difference.key in agreed and (difference.is_importable or difference.action in _ON_REQUEST))
         )
 
     def discards(self, changes: Sequence[RowDifference], counter: QueueCounter) -> list[Discard]:

@@ -41,7 +41,7 @@ from rmqcluster.broker.admin.row_writer import REMOVED_THINGS_MAX as REMOVED_THI
 from rmqcluster.broker.admin.row_writer import SETTLE_SECONDS as SETTLE_SECONDS
 from rmqcluster.broker.admin.row_writer import RowWriter, naming
 from rmqcluster.broker.conf import operator_files
-from rmqcluster.broker.definitions import applied, leftovers, live, rows, wanted_rows
+from rmqcluster.broker.definitions import applied, deliveries, leftovers, live, rows, wanted_rows
 from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
 from rmqcluster.broker.definitions.applied_applications import AppliedApplications
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, is_lasting
@@ -157,6 +157,8 @@ class Provisioner:
         if not is_minority:
             with suppress(CommandFailed):  # the replicas matter more, so keep the last findings and go on
                 self._schedule.run(self._read_state, self._refresh_findings)
+            if report.provisioned[0]:  # A cluster that awaits its adoption has no stamp, and is left as it is.
+                self._lift_delivery_limits()
         self._reported_queues -= {queue.label for queue in report.queues}
         return replace(
             report,
@@ -166,6 +168,11 @@ class Provisioner:
             drift=self._findings.drift,
             needs_provisioning=self._findings.needs_provisioning,
         )
+
+    def _lift_delivery_limits(self) -> None:
+        """Keep this broker lifting the default delivery limit. After a failure, the next inspection tries again."""
+        with suppress(CommandFailed):
+            self._ctl.read_json(deliveries.RENEW, deadline_seconds=deliveries.SECONDS)
 
     def _read_state(self) -> object:
         # Whether a policy stays withheld depends on the queues' messages, which the checksum does not cover.
@@ -198,6 +205,7 @@ class Provisioner:
         self._withheld = comparison.to_withhold(self._counter())
         changes = [change for change in comparison.changes() if change.key not in self._withheld]
         self._reconcile(comparison, head, files, held, changes, self._choice.to_record(comparison.record, members))
+        self._lift_delivery_limits()
 
     def _stamp_wanted(self, record: Mapping[str, Any]) -> str:
         stamp, covers = applied.stamp_in(record)
@@ -263,6 +271,7 @@ class Provisioner:
             if (difference.key, difference.action) not in remaining
         )
         summary = f"{done[Action.ADD]} added, {done[Action.CHANGE]} changed, {done[Action.REMOVE]} removed"
+        summary += f", {done[Action.DISABLE]} disabled" if done[Action.DISABLE] else ""
         kept = [
             difference.subject
             for difference in after.differences
@@ -387,7 +396,7 @@ class Provisioner:
             other_leftovers=tuple(
                 difference.subject
                 for difference in unwanted
-                if not wanted_rows.thing(difference.section, difference.row)
+                if difference.action is Action.REMOVE and not wanted_rows.thing(difference.section, difference.row)
             ),
             drift=tuple(
                 difference.subject + (" (may discard messages)" if difference.key in self._withheld else "")
@@ -412,11 +421,12 @@ class Provisioner:
         `head` has the record's cluster id and stamp. `files`, `held` and `applications` become the fields of
         `Applied` with those names. An edit that is left out stays pending.
         """
-        to_import = [change for change in changes if change.action is not Action.REMOVE]
+        to_import = [change for change in changes if change.action not in (Action.REMOVE, Action.DISABLE)]
         to_remove = [change for change in changes if change.action is Action.REMOVE]
         left_out = {change.key for change in comparison.changes()} - {change.key for change in changes}
         self._report_deleted_queues(comparison)
         self._rows.import_rows(comparison, [*naming(comparison, head["cluster_id"]), *to_import])
+        self._rows.revoke(comparison, changes)
         self._rows.add_default_account(comparison)
         self._rows.clear_founding(comparison.broker)
         self._rows.remove(to_remove)

@@ -10,7 +10,7 @@ from typing import Any
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.config.signatures import signer
 from rmqcluster.base.retry import Retry
-from rmqcluster.broker.admin import record_store
+from rmqcluster.broker.admin import record_store, revocation
 from rmqcluster.broker.admin.definitions_comparison import Compared, read_live
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
 from rmqcluster.broker.definitions import applied, leftovers, live, rows, wanted_rows
@@ -114,6 +114,11 @@ class RowWriter:
                     record_store.write(self._ctl, comparison.broker, comparison.record | fields, self._members())
             raise CommandFailed(_LOGIN.sub("://****@", str(error)), timed_out=error.timed_out) from None
 
+    def revoke(self, comparison: Compared, changes: Sequence[RowDifference]) -> None:
+        """Close the connections that were opened with a password which these changes replace, and disable accounts."""
+        for expression in revocation.expressions(comparison, changes):
+            self._ctl.eval_json(expression, deadline_seconds=revocation.SECONDS)
+
     def add_default_account(self, comparison: Compared) -> None:
         """Create the account in RABBITMQ_DEFAULT_USER, but only in a new cluster."""
         account = self._settings.default_account
@@ -138,16 +143,23 @@ class RowWriter:
     def remove(self, removals: Sequence[RowDifference]) -> None:
         """Remove these rows, bindings first.
 
-        Accounts, permissions and queues go last, through `Ctl.remove`. That keeps streams, and queues that hold
-        messages, are in use or do not answer.
+        Accounts, permissions and queues follow through `Ctl.remove`, and then vhosts. That keeps streams, queues that
+        hold messages, are in use or do not answer, and vhosts that have any of those or a connection.
         """
         things = {difference.key: wanted_rows.thing(difference.section, difference.row) for difference in removals}
-        others = [[difference.section, difference.row] for difference in removals if not things[difference.key]]
+        vhosts = {
+            difference.key: ("vhost", "", str(difference.row["name"]))
+            for difference in removals
+            if difference.section == "vhosts"
+        }
+        others = [[one.section, one.row] for one in removals if not things[one.key] and one.key not in vhosts]
         others.sort(key=lambda entry: entry[0] != "bindings")
         for start in range(0, len(others), REMOVED_ROWS_MAX):
             expression = live.removal(others[start : start + REMOVED_ROWS_MAX])
             self._ctl.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS)
         self.remove_things(list(filter(None, things.values())))
+        for vhost in vhosts.values():  # one at a time, because each may have many queues
+            self.remove_things([vhost])
 
     def remove_things(self, things: Sequence[Thing]) -> set[Thing]:
         """Remove these accounts, permissions and queues in batches, and return those that stay."""

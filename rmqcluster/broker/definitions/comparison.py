@@ -10,7 +10,7 @@ count as edited. Rows are matched by their *key* (`rows.key`).
 import base64
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
@@ -47,7 +47,8 @@ class Action(StrEnum):
     CONVERT = "convert"
     CONFLICT = "conflict"  # It cannot be changed, except by deleting it.
     REMOVE = "remove"
-    KEEP = "keep"  # a leftover that is not removed: a vhost, or an exchange that has other bindings
+    KEEP = "keep"  # a leftover that is not removed: a vhost or an exchange that others have put to use
+    DISABLE = "disable"  # a leftover account that can still log in. It is drift, because the settings may be stale.
 
 
 class Cause(StrEnum):
@@ -69,6 +70,7 @@ class RowDifference:
     key: str
     row: Row = field(repr=False)  # It may hold a password hash, or a URI with a password.
     detail: str = ""
+    replaces_password: bool = False
 
     @property
     def subject(self) -> str:
@@ -213,12 +215,45 @@ class _Comparison:
             if (section, row.get("name")) == ("global_parameters", CLUSTER_NAME):
                 continue  # Without the name, federation links would not find their upstream queues again.
             leftover = RowDifference(Action.REMOVE, Cause.LEFTOVER, section, key, row)
+            if section == "users":
+                yield from self._access_of(row)
             if section == "vhosts":
-                yield replace(leftover, action=Action.KEEP, detail="a vhost is never removed; delete it by hand")
+                yield self._leftover_vhost(leftover, leftover_keys)
             elif section == "exchanges" and other_bindings[row["vhost"], row["name"]]:
                 yield replace(leftover, action=Action.KEEP, detail="stays, since it has bindings that are no leftovers")
             else:
                 yield leftover
+
+    def _access_of(self, account: Row) -> Iterator[RowDifference]:
+        """Yield the difference that disables a leftover account, if it has a password or may use one of our vhosts."""
+        name = account["name"]
+        granted = (row["vhost"] for row in self._live.definitions["permissions"] if row["user"] == name)
+        vhosts = [vhost for vhost in granted if rows.key("vhosts", {"name": vhost}) in self._history.ever]
+        if account.get("password_hash") or vhosts:
+            # The key is not the account's own, because consent to that one removes the account.
+            key = rows.key("logins", account)
+            detail = "is no longer configured, but can still log in"
+            yield RowDifference(Action.DISABLE, Cause.DRIFT, "users", key, {"name": name, "vhosts": vhosts}, detail)
+
+    def _leftover_vhost(self, leftover: RowDifference, leftover_keys: Set[str]) -> RowDifference:
+        """Return the removal of a leftover vhost, or keep it if the operator has set up anything in it by hand.
+
+        Queues, exchanges and bindings do not count, since applications declare those. But a delayed-message exchange
+        does: it holds messages that no queue shows.
+        """
+        name = leftover.row["name"]
+        for section in ("permissions", "policies", "parameters", "exchanges"):
+            for row in (row for row in self._live.definitions[section] if row.get("vhost") == name):
+                if section == "exchanges":
+                    is_kept = row["type"] == "x-delayed-message"
+                else:
+                    keys = rows.key(section, row), rows.key("users", {"name": row.get("user")})
+                    is_generated = is_ours(section, row) or policy_copies.is_copy(section, row)
+                    is_kept = not is_generated and leftover_keys.isdisjoint(keys)
+                if is_kept:
+                    detail = f"stays, since it has the {rows.in_words(section, row)}; delete it by hand"
+                    return replace(leftover, action=Action.KEEP, detail=detail)
+        return replace(leftover, detail="with all that is in it, once it has no connections, streams or messages")
 
     def _missing(self, add: RowDifference) -> RowDifference | None:
         """Return the difference for a wanted row that the broker lacks, or None if it is not to be added now.
@@ -281,7 +316,8 @@ class _Comparison:
         if section == "exchanges":
             detail = f"{changes}; RabbitMQ cannot change an exchange, so give it another name"
             return replace(template, action=Action.CONFLICT, detail=detail)
-        return replace(template, action=Action.CHANGE, row=row, detail=changes)
+        replaces_password = section == "users" and not _has_same_password(template, live_row)
+        return replace(template, action=Action.CHANGE, row=row, detail=changes, replaces_password=replaces_password)
 
     def _will_exist(self, section: str, **identity: object) -> bool:
         """Tell whether the broker has this row, or is about to get it without consent."""
@@ -395,16 +431,19 @@ def _account_changes(template: RowDifference, live_row: Row) -> str:
     changes = _in_words(
         {"tags": wanted["tags"], **limits, **(row.get("limits") or {})}, {"tags": present["tags"], **limits}
     )
+    is_unmarked = template.cause is Cause.EDIT and TAG not in rows.tags(live_row)
+    description = ", ".join(filter(None, (changes, "" if _has_same_password(template, live_row) else "password")))
+    return description or ("taken over" if is_unmarked else "")
+
+
+def _has_same_password(template: RowDifference, live_row: Row) -> bool:
+    row = template.row
     stored_hash = str(live_row.get("password_hash") or "")
     if "password" in row and live_row.get("hashing_algorithm") == HASHING_ALGORITHM:
-        is_same_password = password_hash(Secret(str(row["password"])), base64.b64decode(stored_hash)[:4]) == stored_hash
-    elif "password" in row or PASSWORD_DIGEST in row:
-        is_same_password = template.cause is not Cause.EDIT  # The hashes cannot be compared, so go by the history.
-    else:
-        is_same_password = _has_same_secret("users", row, live_row)
-    is_unmarked = template.cause is Cause.EDIT and TAG not in rows.tags(live_row)
-    description = ", ".join(filter(None, (changes, "" if is_same_password else "password")))
-    return description or ("taken over" if is_unmarked else "")
+        return password_hash(Secret(str(row["password"])), base64.b64decode(stored_hash)[:4]) == stored_hash
+    if "password" in row or PASSWORD_DIGEST in row:
+        return template.cause is not Cause.EDIT  # The hashes cannot be compared, so go by the history.
+    return _has_same_secret("users", row, live_row)
 
 
 def _changes(section: str, row: Row, live_row: Row) -> str:

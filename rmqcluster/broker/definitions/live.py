@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from rmqcluster.broker.argument_types import BINDINGS, SHOWN
-from rmqcluster.broker.definitions import large_parameters
+from rmqcluster.broker.definitions import deliveries, large_parameters
 from rmqcluster.broker.definitions.reading import Definitions, compacted
 from rmqcluster.broker.definitions.rows import SECTIONS, key
 from rmqcluster.broker.erlang import as_json, called, compiled_if_wide, function, inlined, json_call
@@ -72,6 +72,8 @@ def handing_over(request: str) -> str:
 def parse(answer: Any) -> Live:
     """Parse the answer to `EXPRESSION`. Raises CommandFailed if it has another shape."""
     try:
-        return Live(compacted({section: answer[section] for section in SECTIONS}), answer["version"])
+        sections = {section: answer[section] for section in SECTIONS}
+        sections["parameters"] = [row for row in sections["parameters"] if not deliveries.is_derived(row)]
+        return Live(compacted(sections), answer["version"])
     except (AttributeError, KeyError, TypeError) as error:
         raise CommandFailed(f"the broker reported its definitions in an unknown form: {error}") from error

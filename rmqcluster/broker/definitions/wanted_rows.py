@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from rmqcluster.base.config.settings import Settings
-from rmqcluster.broker.definitions import applied, large_parameters, leftovers, rows
+from rmqcluster.broker.definitions import applied, deliveries, large_parameters, leftovers, rows
 from rmqcluster.broker.definitions.desired import PARAMETER, as_recorded, document
 from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import Row
@@ -75,6 +75,12 @@ class History:
         before = (self.digests or {}).get(key, "").split(":")
         now = digest.split(":")
         return before[0] == now[0] and before[1:2] != now[1:2]
+
+    def has_other_password(self, key: str, digest: str) -> bool:
+        """Tell whether an account is known to have been applied with another password than the one in this digest."""
+        before = (self.digests or {}).get(key, "").split(":")
+        now = digest.split(":")
+        return before[1:2] == now[1:2] and before[2:] != now[2:]
 
 
 def wanted(settings: Settings, definitions: Definitions | None, quorum_vhosts: tuple[str, ...] = ()) -> Wanted:
@@ -166,6 +172,8 @@ def _belongs_to_broker(section: str, row: Row) -> bool:
     name = str(row.get("name"))
     if section == "global_parameters":
         return name in _OF_THE_CLUSTER or large_parameters.is_part(name, of=PARAMETER)
+    if section == "parameters":
+        return deliveries.is_derived(row)
     return row.get("user") == "guest" or (section in ("queues", "exchanges") and name.startswith("amq."))
 
 

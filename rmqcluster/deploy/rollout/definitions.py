@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from typing import Any
 
+from rmqcluster.base.text import printable
 from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan, Observed, RolloutPlan, Seat, Step, StepKind
 
 PLAN = ("--plan", "--json")  # the options with which `provision` only compares
@@ -95,6 +96,10 @@ def advice(plan: DefinitionsPlan) -> Iterator[str]:
     """Yield advice on the drift and the leftovers, which the plan lists but leaves as they are."""
     if plan.can_correct:
         yield "The drift stays, unless you agree to its correction (--yes, with up or provision)."
+        if accounts := [row["name"] for row in plan.rows if row["action"] == "disable"]:
+            yield printable(
+                f"If it is corrected, these accounts are disabled, and their queues stay: {', '.join(accounts)}"
+            )
         only_by_correction = [discard for discard in plan.correction_discards if discard not in plan.discards]
         yield from (f"If it is corrected: {line}" for line in discard_lines(only_by_correction))
         yield from plan.correction

@@ -14,6 +14,7 @@ from typing import Any
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.admin.policy_effects import queue_limits
 from rmqcluster.broker.argument_types import EXACT, is_ambiguous
+from rmqcluster.broker.definitions.deliveries import is_derived
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.exchange_types import DELAYED
 from rmqcluster.broker.definitions.export import without_conversion, without_helpers
@@ -253,7 +254,8 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
     """Yield the backup's rows of this section that may be restored, in the form in which they are imported.
 
     This leaves out the `amq.` exchanges, the global parameters that describe the saved cluster, rmqcluster's own policy
-    and global parameters (named after PARAMETER), and transient queues with their bindings.
+    and global parameters (named after PARAMETER), the operator policies that it derives, and transient queues with
+    their bindings.
     """
     durable_queues = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
     for row in rings.in_order(saved) if section == "bindings" else saved.rows(section):
@@ -269,7 +271,7 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
             yield from [] if name.startswith("amq.") else [row]
         elif section == "global_parameters":
             yield from [] if name.startswith(PARAMETER) or name in _OF_THE_CLUSTER else [row]
-        elif (section, name) != ("policies", PARAMETER):
+        elif (section, name) != ("policies", PARAMETER) and not is_derived(row):
             yield row
 
 

@@ -5,7 +5,7 @@ changed since it was last applied, and otherwise usually drift or a leftover (se
 """
 
 import tempfile
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -16,6 +16,7 @@ from rmqcluster.base.config import files
 from rmqcluster.base.config.applications import with_applications
 from rmqcluster.base.config.settings import Account, Settings
 from rmqcluster.base.text import printable
+from rmqcluster.broker.admin import revocation
 from rmqcluster.broker.admin.application_choice import ApplicationChoice
 from rmqcluster.broker.admin.definitions_comparison import Compared, compared
 from rmqcluster.broker.admin.discards import Discard, QueueCounter, may_fill_queues
@@ -121,13 +122,18 @@ def _with_wanted(settings: Settings, applications: tuple[Account, ...] | None, r
 
 def summary(examined: Examined, *, remove_leftovers: bool) -> DefinitionsPlan:
     """Turn the examination into the plan that is shown to the operator. This reads nothing from the cluster."""
-    differences = examined.compared.differences
+    differences = [  # An account that is removed need not be disabled.
+        difference
+        for difference in examined.compared.differences
+        if not (remove_leftovers and difference.action is Action.DISABLE)
+    ]
     of_edits = examined.of_edits
     of_all = examined.of_all
     removal_causes = {difference.cause for difference in differences if difference.action is Action.REMOVE}
     removes = remove_leftovers and Cause.LEFTOVER in removal_causes
     has_drift = Cause.DRIFT in removal_causes or any(
-        difference.is_importable and difference.cause is Cause.DRIFT for difference in differences
+        (difference.is_importable or difference.action is Action.DISABLE) and difference.cause is Cause.DRIFT
+        for difference in differences
     )
     converts_drift = not of_all.refusals and not of_all.is_empty and of_all is not of_edits
     conflicts = [
@@ -194,8 +200,20 @@ def may_fill(session: Session, examined: Examined, plan: DefinitionsPlan) -> boo
     return any(may_fill_queues(comparison.broker, comparison.changes(set(keys)), counter) for keys in choices)
 
 
+def disconnections(session: Session, examined: Examined, plan: DefinitionsPlan) -> tuple[str, ...]:
+    """Return the warnings that list the connections which the plan, or a correction of the drift, would close.
+
+    Raises ConfigurationError, StoreUnavailable or BrokerUnavailable.
+    """
+    return tuple(revocation.warnings(examined.compared, _evaluator(session), removes=plan.removes))
+
+
 def _counter(session: Session) -> QueueCounter:
-    return QueueCounter(lambda expression: on_a_broker(session, session.store.snapshot(), expression))
+    return QueueCounter(_evaluator(session))
+
+
+def _evaluator(session: Session) -> Callable[[str], Any]:
+    return lambda expression: on_a_broker(session, session.store.snapshot(), expression)
 
 
 def on_a_broker(session: Session, view: StoreView, expression: str) -> Any:

@@ -45,6 +45,7 @@ class Provisioning:
             discards=tuple(discard.as_json() for discard in self._discards),
             correction_discards=tuple(discard.as_json() for discard in self._correction_discards),
             may_fill_queues=planning.may_fill(session, examined, plan),
+            warnings=(*plan.warnings, *planning.disconnections(session, examined, plan)),
         )
         self.may_correct = plan.can_correct and not options.edits_only
         self.is_idle = not (plan.refusals or plan.is_due or self.may_correct)

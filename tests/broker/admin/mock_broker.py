@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from rmqcluster.broker.admin import discards
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
-from rmqcluster.broker.definitions import live
+from rmqcluster.broker.definitions import deliveries, live
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.rows import SECTIONS, in_words, key
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
@@ -28,6 +28,8 @@ class Broker:
     fails_at: str = ""
     ignores: str = ""  # a section that an import passes over
     messages: dict = field(default_factory=dict)  # by queue; None if it does not answer
+    renewals: int = 0  # of the process that lifts the delivery limit
+    closed: list = field(default_factory=list)  # the accounts whose connections were closed, with the delay in seconds
 
     def __post_init__(self):
         self.put("users", name="guest")
@@ -56,6 +58,9 @@ class Broker:
             raise CommandFailed(f"{what} failed")
 
     def read_json(self, expression, **_):
+        if expression == deliveries.RENEW:
+            self.renewals += 1
+            return True
         if expression == live.TAKE_OVER:
             return self.request
         if expression == discards.EXCLUSIVE_QUEUES:
@@ -67,10 +72,23 @@ class Broker:
         return json.loads(json.dumps({"version": "4.2.5", **{section: self.of(section) for section in SECTIONS}}))
 
     def eval_json(self, expression, **_):
-        """Remove the rows that are the expression's last argument."""
-        self._do("remove rows")
-        for section, row in json.loads(base64.b64decode(re.findall(r'decode\(<<"(.*?)">>', expression)[-1])):
-            self.drop(section, **row)
+        """Disable an account, close connections, or remove the rows that are the expression's last argument."""
+        arguments = [json.loads(base64.b64decode(text)) for text in re.findall(r'decode\(<<"(.*?)">>', expression)]
+        if "clear_password" in expression:
+            self._do("disable")
+            name, vhosts = arguments
+            self.get("users", name=name)["password_hash"] = ""
+            self.closed.append((name, 0))
+            for vhost in vhosts:
+                self.drop("permissions", vhost=vhost, user=name)
+        elif "close_connections" in expression:
+            self._do("close")
+            seconds = int(re.findall(r", (\d+)}\]", expression)[-1]) // 1000
+            self.closed += [(name, seconds) for name in arguments[0]]
+        else:
+            self._do("remove rows")
+            for section, row in arguments[-1]:
+                self.drop(section, **row)
 
     def strange_contents(self) -> tuple[str, ...]:
         return ()
@@ -100,7 +118,7 @@ class Broker:
 
     def remove(self, things: Sequence[Thing]) -> frozenset[Thing]:
         for kind, vhost, name in set(things) - self.busy:
-            self.drop("users" if kind == "account" else "queues", vhost=vhost, name=name)
+            self.drop({"account": "users", "vhost": "vhosts"}.get(kind, "queues"), vhost=vhost, name=name)
         return frozenset(things) & self.busy
 
     def _provisioned(self) -> tuple[str, frozenset[Thing]]:

@@ -566,3 +566,23 @@ def test_an_update_corrects_the_algorithm_of_an_old_export_and_nothing_else():
     assert (stored["hashing_algorithm"], stored["tags"]) == ("rabbit_password_hashing_md5", ["by-hand"])
     report = holder.queues()
     assert (report.drift, report.needs_provisioning) == (("account old",), False)
+
+
+def test_delivery_limits_are_lifted_only_once_the_cluster_is_provisioned() -> None:
+    """A cluster that awaits its adoption must stay as it is."""
+    broker = Broker()
+    provisioner = Provisioner(SETTINGS, DEFINITIONS, broker)
+    provisioner.queues()
+    assert broker.renewals == 0
+
+    provisioner.provision("c1")
+    provisioner.queues()
+    assert broker.renewals == 2
+
+
+def test_an_exported_policy_that_the_broker_derives_is_not_imported() -> None:
+    value = {"pattern": ".*", "priority": 1, "definition": {"max-length": 5, "delivery-limit": 10**9}}
+    derived = {"vhost": "/fog", "component": "operator_policy", "name": "rmqcluster-unlimited-cap", "value": value}
+    broker = Broker()
+    Provisioner(SETTINGS, {**(DEFINITIONS or {}), "parameters": [derived]}, broker).provision("c1")
+    assert broker.of("parameters") == []

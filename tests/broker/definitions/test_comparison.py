@@ -137,11 +137,27 @@ def test_only_what_the_file_once_had_is_a_leftover():
     }
     by_hand = before | {"policies": [POLICY, POLICY | {"name": "by-hand"}]}
     left = outcome({}, by_hand, before=before)
-    assert {"leftover remove exchange /fog e", "leftover remove policy /fog p", "leftover keep vhost old"} < set(left)
+    assert {"leftover remove exchange /fog e", "leftover remove policy /fog p", "leftover remove vhost old"} < set(left)
     assert "by-hand" not in str(left)
 
     by_hand["bindings"] = [BINDING, BINDING | {"routing_key": "by-hand"}]
     assert "leftover keep exchange /fog e" in outcome({}, by_hand, before=before)
+
+
+@pytest.mark.parametrize(
+    ("section", "row", "action"),
+    [
+        ("queues", queue(), "remove"),
+        ("exchanges", EXCHANGE, "remove"),
+        ("exchanges", EXCHANGE | {"type": "x-delayed-message"}, "keep"),
+        ("permissions", {"user": "ada", "configure": "", "write": "", "read": ".*"}, "keep"),
+        ("policies", POLICY, "keep"),
+        ("parameters", SHOVEL, "keep"),
+    ],
+)
+def test_a_leftover_vhost_stays_if_the_operator_has_set_up_something_in_it(section, row, action):
+    before = {"vhosts": [{"name": "/fog"}, {"name": "old"}]}
+    assert f"leftover {action} vhost old" in outcome({}, before | {section: [row | {"vhost": "old"}]}, before=before)
 
 
 def test_a_new_vhost_begins_with_quorum_queues_and_an_existing_one_is_converted():

@@ -15,7 +15,7 @@ from tests.support.common import PATIENCE_SECONDS, wait_until
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("inside_api")]
 PATHS = (
     *("/api/definitions", "/api/global-parameters", "/api/nodes?disable_stats=true&columns=name,running", PATH),
-    *(doctor_queues.OVERVIEW, doctor_queues.QUEUES, doctor_queues.EXCHANGES, doctor_queues.VHOSTS),
+    *(doctor_queues.OVERVIEW, doctor_queues.QUEUES, doctor_queues.EXCHANGES),
     *(doctor_policies.POLICIES, doctor_policies.BINDINGS, doctor_limits.USER_LIMITS),
 )
 

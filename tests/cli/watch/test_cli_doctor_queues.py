@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.operate.doctor_queues import EXCHANGES, OVERVIEW, QUEUES, VHOSTS, delivery_limits
+from rmqcluster.operate.doctor_queues import EXCHANGES, OVERVIEW, QUEUES, delivery_limits
 
 LIFTED = {"delivery-limit": 10**9}
 
@@ -11,7 +11,6 @@ def finding(version="4.2.5", arguments=None, policy=LIFTED, answers=(), **more):
     queue = {"vhost": "/fog", "name": "q", "type": "quorum", "arguments": arguments}
     broker = {
         OVERVIEW: {"rabbitmq_version": version},
-        VHOSTS: [{"name": "/fog"}],
         EXCHANGES: [{"vhost": "/fog", "name": name} for name in ("", "dlx")],
         QUEUES: [{**queue, "effective_policy_definition": policy, **more}],
     }
@@ -40,7 +39,7 @@ def test_a_queue_that_keeps_its_messages_is_not_named(queue):
     ("queue", "limit", "fix"),
     [
         ({"policy": {}}, 20, "set_operator_policy -p /fog"),
-        ({"policy": {"max-length": 5}, "operator_policy": "caps"}, 20, "to the operator policy caps"),
+        ({"policy": {"max-length": 5}, "operator_policy": "caps"}, 20, "the operator policy caps a priority"),
         ({"arguments": {"x-delivery-limit": 3}}, 3, "set a dead-letter-exchange"),
         ({"arguments": {"x-delivery-limit": -1}, "policy": {"delivery-limit": 5}}, 5, "set a dead-letter-exchange"),
         ({"arguments": {"x-delivery-limit": -1}, "version": "3.13.7"}, 0, "remove its delivery limit"),
@@ -61,14 +60,15 @@ def test_a_limit_on_dead_letters_is_named_despite_a_dead_letter_exchange():
     assert "narrow the policy's pattern" in found.fix
 
 
-def test_a_vhost_that_was_not_provisioned_is_named():
-    """Its queues cannot be seen, and its name is a stranger's text."""
-    found = finding(answers={VHOSTS: [{"name": "/fog"}, {"name": "mine\x1b"}]})
-    assert found.found.startswith("virtual host mine")
-    assert found.found.isprintable()
+def test_a_queue_that_dead_letters_at_the_default_limit_is_named():
+    found = finding(policy={"dead-letter-exchange": "dlx"})
+    assert (found.level, found.found) == (
+        "ok",
+        "/fog q: a message is dead-lettered at RabbitMQ's default of 20 returns",
+    )
 
 
-@pytest.mark.parametrize("broker", [{"policy": None}, *({"answers": {x: 1}} for x in (OVERVIEW, VHOSTS, QUEUES))])
+@pytest.mark.parametrize("broker", [{"policy": None}, *({"answers": {x: 1}} for x in (OVERVIEW, QUEUES))])
 def test_a_missing_answer_is_unknown(broker):
     """Neither safe nor dropping."""
     assert finding(**broker).level == "unknown"
@@ -76,5 +76,5 @@ def test_a_missing_answer_is_unknown(broker):
 
 @pytest.mark.parametrize(("vhost", "typed"), [("-x", "--vhost=-x"), ("a\tb", r"-p $'a\011b'"), ("v" * 250, "v" * 250)])
 def test_the_fix_names_the_very_vhost(vhost, typed):
-    answers = {VHOSTS: [{"name": vhost}], EXCHANGES: [{"vhost": vhost, "name": ""}]}
+    answers = {EXCHANGES: [{"vhost": vhost, "name": ""}]}
     assert f"{typed} --apply-to" in finding(policy={}, vhost=vhost, answers=answers).fix

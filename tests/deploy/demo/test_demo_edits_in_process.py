@@ -46,6 +46,7 @@ def cluster(monkeypatch):
     fake.summary.return_value = DefinitionsPlan(is_due=True, can_correct=True)
     fake.discards.return_value = [], []
     fake.may_fill.return_value = False
+    fake.disconnections.return_value = ()
     fake.apply.return_value = Mock(interrupted=False, exit_code=ExitCode.OK, as_json=dict)
     monkeypatch.setattr(provisioning, "Session", Mock())
     monkeypatch.setattr(provisioning, "planning", fake)

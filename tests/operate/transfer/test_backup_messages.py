@@ -169,6 +169,9 @@ def bodies(records):
 
 
 def test_a_message_that_moves_to_the_end_of_a_truncated_log_is_saved(place, run, monkeypatch):
+    # Otherwise rmqcluster's own, very high limit would apply.
+    unlimited = {"pattern": "^orders$", "apply-to": "queues", "definition": {"delivery-limit": -1}}
+    place.admin.send("PUT", api_path("operator-policies", place.vhost, "unlimited"), unlimited)
     place.queue("orders", UNLIMITED, numbered(400, 60_000))
 
     def consume_all_but_return_three():

@@ -1,0 +1,80 @@
+"""Ends the access that an old password or a removed account still has.
+
+RabbitMQ checks a password only when a client connects, so open connections have to be closed as well.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from rmqcluster.base.config.settings import MONITOR_USER, Rights
+from rmqcluster.base.text import printable
+from rmqcluster.broker.admin.definitions_comparison import Compared
+from rmqcluster.broker.definitions import rows
+from rmqcluster.broker.definitions.comparison import Action, RowDifference
+from rmqcluster.broker.definitions.leftovers import TAG
+from rmqcluster.broker.definitions.rows import SEALED, Row
+from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.cluster.core.upkeep import listed
+
+SECONDS = 60.0  # the deadline for one expression
+# How long schedulers and workers keep their connections. They get their new passwords after the brokers, and a worker
+# that is being replaced still has to report the tasks that it is finishing, which a stack allows an hour.
+HANDOVER_SECONDS = 2 * 3600
+CONNECTIONS_SHOWN = 10
+CONNECTIONS = function("definitions/connections_of")
+CLOSE = function("definitions/close_connections")
+DISABLE = function("definitions/disable_account")
+
+
+def expressions(comparison: Compared, changes: Sequence[RowDifference]) -> Iterator[str]:
+    """Yield the Erlang expressions to evaluate once these changes are imported. Each is safe to repeat."""
+    by_delay: dict[int, list[str]] = defaultdict(list)
+    for row in _with_new_password(comparison, changes):
+        by_delay[HANDOVER_SECONDS if _is_of_tasks(row) else 0].append(row["name"])
+    for seconds, names in by_delay.items():
+        yield json_call(CLOSE, as_json(names), as_json("the password of this account has changed"), 1000 * seconds)
+    for change in changes:
+        if change.action is Action.DISABLE:
+            yield json_call(DISABLE, CLOSE, as_json(change.row["name"]), as_json(change.row["vhosts"]))
+
+
+def warnings(comparison: Compared, evaluate: Callable[[str], Any], *, removes: bool) -> Iterator[str]:
+    """Yield a line for each account whose connections may be closed, which lists them.
+
+    `evaluate` asks a broker, and `removes` says that leftovers are to be removed.
+    """
+    fate = "Its removal closes" if removes else "Correcting the drift disables it, and closes"
+    outcomes = {
+        row["name"]: "gets another password, which closes"
+        for row in _with_new_password(comparison, comparison.differences)
+    }
+    outcomes |= {
+        difference.row["name"]: f"is no longer configured. {fate}"
+        for difference in comparison.differences
+        if difference.action is Action.DISABLE
+    }
+    connections = defaultdict(list)
+    for account, name in evaluate(json_call(CONNECTIONS, as_json(list(outcomes)))) if outcomes else ():
+        connections[account].append(str(name))
+    for account, names in connections.items():
+        shown = listed(tuple(sorted(names)), CONNECTIONS_SHOWN)
+        yield printable(f"account {account} {outcomes[account]} its connections: {shown}", 1000)
+
+
+def _with_new_password(comparison: Compared, changes: Sequence[RowDifference]) -> Iterator[Row]:
+    """Yield the rows of the accounts whose password these changes replace, or an interrupted run has replaced.
+
+    An account that rmqcluster only now takes over is left out, so that an adoption disconnects nobody.
+    """
+    changed = {change.key for change in changes if change.replaces_password}
+    ours = {row["name"] for row in comparison.broker.definitions["users"] if TAG in rows.tags(row)} - {MONITOR_USER}
+    for row in comparison.wanted.of("users"):
+        key = rows.key("users", row)
+        is_edited = comparison.history.has_other_password(key, comparison.wanted.digests[key])
+        if row["name"] in ours and SEALED not in row and (key in changed or is_edited):
+            yield row
+
+
+def _is_of_tasks(account: Row) -> bool:
+    return not rows.tags(account).isdisjoint({str(Rights.SCHEDULER), str(Rights.WORKER)})
