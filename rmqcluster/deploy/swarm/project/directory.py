@@ -6,7 +6,7 @@ Both come from the `assets` of the installed package. The module also generates 
 import os
 import shutil
 import sys
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -40,25 +40,32 @@ def names() -> list[str]:
     ]
 
 
-def compare(directory: Path) -> tuple[list[str], list[str]]:
-    """Return the names of the shipped files that `directory` lacks, and of those that have other content there."""
+def compare(directory: Path, instead: Mapping[str, bytes] | None = None) -> tuple[list[str], list[str]]:
+    """Return the names of the shipped files that `directory` lacks, and of those that have other content there.
+
+    `instead` has the content that some of them are to have in place of the shipped one.
+    """
     missing = []
     different = []
     for name in names():
         path = directory / name
         if not path.exists():
             missing.append(name)
-        elif path.read_bytes() != (assets.ROOT / name).read_bytes():
+        elif path.read_bytes() != _content(name, instead):
             different.append(name)
     return missing, different
 
 
-def copy(names: Iterable[str], directory: Path) -> None:
+def copy(names: Iterable[str], directory: Path, instead: Mapping[str, bytes] | None = None) -> None:
     """Copy these shipped files into the directory, overwriting any that are there."""
     for name in names:
         path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(assets.ROOT / name, path)
+        path.write_bytes(_content(name, instead))
+
+
+def _content(name: str, instead: Mapping[str, bytes] | None) -> bytes:
+    return (instead or {}).get(name) or (assets.ROOT / name).read_bytes()
 
 
 def usual_proxy(size: int, tls: TlsStage, plugins: Collection[str] = ()) -> ProxySetup:

@@ -17,6 +17,7 @@ from rmqcluster.base.commands import INIT
 from rmqcluster.base.config import env_file, files
 from rmqcluster.base.config.load import ACCOUNTS_PREFIX, misspelt
 from rmqcluster.base.config.sources import Reader
+from rmqcluster.deploy.swarm.project import without_tasks
 from rmqcluster.errors import ConfigurationError, OperationRefused
 
 # Other names that are accepted for a variable -> our name for it.
@@ -40,6 +41,8 @@ def write(example: Path, target: Path, choices: Mapping[str, str] | None = None)
     names = []
     lines = [*_PREFACE]
     for line in _without_explanations(_with_choices(example, choices or {}), str(example)):
+        if without_tasks.is_chosen(choices or {}) and without_tasks.ACCOUNT_VARIABLE.match(line):
+            continue
         empty_secret = EMPTY_SECRET.match(line)
         if empty_secret:
             names.append(empty_secret["name"])
