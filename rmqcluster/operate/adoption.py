@@ -16,7 +16,7 @@ from rmqcluster.broker.admin.adoption_effects import REFUSE
 from rmqcluster.broker.admin.adoption_plan import Intended, PlanItem, compare
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf import operator_files, overrides, plugins, review, tick_time
-from rmqcluster.broker.definitions.desired import wanted_stamp, with_policies
+from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.existing import ExistingCluster, read_existing
 from rmqcluster.broker.node.files import write_cookie
@@ -68,7 +68,7 @@ def plan_adoption(settings: Settings, nodes: Sequence[str]) -> AdoptionPlan:
     if not settings.cookie:
         raise ConfigurationError("RABBITMQ_ERLANG_COOKIE is not set: give the cookie of the existing cluster")
     scripts = find_scripts(os.environ, settings.rabbitmq_dir)
-    definitions = with_policies(operator_files.check(settings, scripts), scripts.version)
+    definitions = operator_files.provisioned(settings, scripts.version, operator_files.checked_file(settings, scripts))
     cluster = _inspect(settings, scripts, nodes)
     # A member's rabbitmq.conf differs before and after the operator's consent, so both are rendered.
     boots = (Boot(Purpose.DATA, adopting=adopting, has_khepri=cluster.has_khepri) for adopting in (True, False))

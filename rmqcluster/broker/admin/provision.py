@@ -17,7 +17,7 @@ see `application_choice.py`.
 
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -41,7 +41,7 @@ from rmqcluster.broker.admin.row_writer import REMOVED_THINGS_MAX as REMOVED_THI
 from rmqcluster.broker.admin.row_writer import SETTLE_SECONDS as SETTLE_SECONDS
 from rmqcluster.broker.admin.row_writer import RowWriter, naming
 from rmqcluster.broker.conf import operator_files
-from rmqcluster.broker.definitions import applied, deliveries, leftovers, live, rows, wanted_rows
+from rmqcluster.broker.definitions import applied, deliveries, leftovers, live, rows, task_rows, wanted_rows
 from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
 from rmqcluster.broker.definitions.applied_applications import AppliedApplications
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, is_lasting
@@ -264,24 +264,7 @@ class Provisioner:
         else:
             applications = self._choice.after_apply(handed_applications, comparison.wanted, record, members)
         after = self._reconcile(comparison, head, files, held, changes, applications)
-        remaining = {(difference.key, difference.action) for difference in after.differences}
-        done = Counter(
-            difference.action
-            for difference in comparison.differences
-            if (difference.key, difference.action) not in remaining
-        )
-        summary = f"{done[Action.ADD]} added, {done[Action.CHANGE]} changed, {done[Action.REMOVE]} removed"
-        summary += f", {done[Action.DISABLE]} disabled" if done[Action.DISABLE] else ""
-        kept = [
-            difference.subject
-            for difference in after.differences
-            if difference.cause is Cause.LEFTOVER and difference.key in agreed
-        ]
-        return (
-            f"{summary}; kept, since they are streams, hold messages or are in use: {listed(tuple(kept), _NAMES_MAX)}"
-            if kept
-            else summary
-        )
+        return _summary(comparison, after, agreed)
 
     def prune(self) -> str:
         """Remove the leftover accounts, permissions and queues, and return a summary.
@@ -404,7 +387,15 @@ class Provisioner:
             ),
             needs_provisioning=is_record_outdated
             or has_become_harmless
+            or self._lacks_task_rows(comparison)
             or any(difference.section != "queues" for difference in lost),
+        )
+
+    def _lacks_task_rows(self, comparison: Compared) -> bool:
+        """Tell whether a release or a setting has changed the rows for the queues of tasks. No origin shows that."""
+        return any(
+            task_rows.is_task_row(change.section, change.row) and change.key not in self._withheld | self._stubborn
+            for change in comparison.changes()
         )
 
     def _reconcile(
@@ -471,3 +462,23 @@ class Provisioner:
         if unreported := deleted - self._reported_queues:
             self.on_deleted_queues(tuple(sorted(unreported)))
         self._reported_queues = deleted
+
+
+def _summary(before: Compared, after: Compared, agreed: Collection[str]) -> str:
+    """Say what an apply has changed, and which of the `agreed` leftovers it has kept."""
+    remaining = {(difference.key, difference.action) for difference in after.differences}
+    done = Counter(
+        difference.action for difference in before.differences if (difference.key, difference.action) not in remaining
+    )
+    summary = f"{done[Action.ADD]} added, {done[Action.CHANGE]} changed, {done[Action.REMOVE]} removed"
+    summary += f", {done[Action.DISABLE]} disabled" if done[Action.DISABLE] else ""
+    kept = [
+        difference.subject
+        for difference in after.differences
+        if difference.cause is Cause.LEFTOVER and difference.key in agreed
+    ]
+    return (
+        f"{summary}; kept, since they are streams, hold messages or are in use: {listed(tuple(kept), _NAMES_MAX)}"
+        if kept
+        else summary
+    )

@@ -18,6 +18,7 @@ from rmqcluster.broker.conf.operator_conf import ENCODING, advanced_file, needs_
 from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions.desired import with_own_vhosts, with_policies
 from rmqcluster.broker.definitions.reading import Definitions
+from rmqcluster.broker.definitions.task_rows import with_task_rows
 from rmqcluster.broker.definitions.task_topology import with_tasks
 from rmqcluster.broker.erlang import called, function
 from rmqcluster.broker.version import Scripts
@@ -56,7 +57,8 @@ def check_needs(file: Path, found: Definitions | None, settings: Settings) -> No
 
 def provisioned(settings: Settings, version: str | None, found: Definitions | None) -> Definitions:
     """Return all that a member with this RabbitMQ version provisions for these definitions, except its accounts."""
-    return with_policies(completed(found, settings), version)
+    filled = with_policies(completed(found, settings), version)
+    return with_task_rows(filled, settings.vhost, copies_results=settings.copy_results is not False)
 
 
 def account_names(settings: Settings) -> set[str]:

@@ -19,7 +19,7 @@ from typing import Any
 from rmqcluster.base.config.settings import MONITOR_USER, Secret
 from rmqcluster.base.text import printable
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
-from rmqcluster.broker.definitions import hashing, policy_copies, rows
+from rmqcluster.broker.definitions import hashing, policy_copies, rows, task_rows
 from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE
 from rmqcluster.broker.definitions.leftovers import TAG
@@ -219,6 +219,8 @@ class _Comparison:
                 yield from self._access_of(row)
             if section == "vhosts":
                 yield self._leftover_vhost(leftover, leftover_keys)
+            elif task_rows.follows_setting(section, row):
+                yield replace(leftover, cause=Cause.EDIT)
             elif section == "exchanges" and other_bindings[row["vhost"], row["name"]]:
                 yield replace(leftover, action=Action.KEEP, detail="stays, since it has bindings that are no leftovers")
             else:

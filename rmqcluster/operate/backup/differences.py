@@ -23,6 +23,7 @@ from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.broker.definitions.rows import SECTIONS, essence, label, tags
 from rmqcluster.broker.definitions.support import Target
+from rmqcluster.broker.definitions.task_rows import is_task_row
 from rmqcluster.operate.backup import rings
 from rmqcluster.operate.backup.contents import Inventory, Row
 from rmqcluster.operate.backup.references import Reference, all_defined, defined, is_built_in, needed
@@ -254,12 +255,14 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
     """Yield the backup's rows of this section that may be restored, in the form in which they are imported.
 
     This leaves out the `amq.` exchanges, the global parameters that describe the saved cluster, rmqcluster's own policy
-    and global parameters (named after PARAMETER), the operator policies that it derives, and transient queues with
+    and global parameters (named after PARAMETER), the other rows that it derives, and transient queues with
     their bindings.
     """
     durable_queues = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
     for row in rings.in_order(saved) if section == "bindings" else saved.rows(section):
         name = str(row.get("name"))
+        if is_derived(row) or is_task_row(section, row):
+            continue
         if section == "users":
             # Drop our tag: unless the settings define this account, the operator manages it from now on.
             yield {**with_repaired_algorithm(row), "tags": sorted(tags(row) - {TAG})}
@@ -271,7 +274,7 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
             yield from [] if name.startswith("amq.") else [row]
         elif section == "global_parameters":
             yield from [] if name.startswith(PARAMETER) or name in _OF_THE_CLUSTER else [row]
-        elif (section, name) != ("policies", PARAMETER) and not is_derived(row):
+        elif (section, name) != ("policies", PARAMETER):
             yield row
 
 

@@ -25,7 +25,7 @@ from threading import Event, Thread
 
 from rmqcluster.base.text import printable
 from rmqcluster.client.consumer import Consumer, Delivery
-from rmqcluster.client.errors import DeliveryLost, Full, Refused
+from rmqcluster.client.errors import DeliveryLost, Full, Nacked, Refused
 from rmqcluster.client.publisher import REPLIES, BasicProperties, Publisher, Receipt
 from rmqcluster.client.servers import Servers
 from rmqcluster.tasks.protocol.bundles import BUNDLE, MESSAGES_MAX, packed, unpacked
@@ -67,6 +67,7 @@ CLOSE_SECONDS = 5.0
 REFUSED_SECONDS = 5.0  # the pause before the consumer of offers is started again
 LAST_WORDS_SECONDS = 5.0  # how long after the drain the worker still tries to send results
 OFFERS_HEARTBEAT_SECONDS = 8  # A broker requeues a hung worker's offers after two to three times this AMQP heartbeat.
+NO_COPIES_SECONDS = 600.0  # how long results go without a copy after one was refused
 PREFETCH = 10
 ABILITIES = (VALUES, CONCURRENCY, RESERVED_OFFERS, IDEMPOTENT)
 DISK_FULL = "takes no tasks while its disk is full"
@@ -111,6 +112,7 @@ class Worker:
         self._report_at = self._log_at = self._connected_at = 0.0
         self._drain_ends_at = math.inf  # infinite until the drain begins
         self._last_task_ended_at = -math.inf
+        self._copies_from = -math.inf  # until then, results get no copy for subscribers
         self._is_hurried = self._has_warned = False
         self._stopping = Event()
         self._wants_offers = Event()  # set while there is room for an offer from the queues
@@ -294,10 +296,10 @@ class Worker:
 
     def _send(self, message: TaskClaim | Result | Release) -> None:
         properties = BasicProperties(type=message.kind, reply_to=REPLIES, user_id=self._account)
-        # Others may subscribe to results too, so the CC header adds a second routing key.
-        if isinstance(message, Result):
+        # The CC header adds a second routing key, which leads nowhere unless a subscriber's queue is bound to it.
+        if isinstance(message, Result) and time.monotonic() >= self._copies_from:
             outcome = "failed" if message.error else "success"
-            properties.headers = {"CC": [f"results.{outcome}.{message.name}"]}
+            properties.headers = {"CC": [f"results.copy.{outcome}.{message.name}"]}
         self._publish(f"scheduler.{message.kind}", encode(message), properties, [message])
 
     def _publish(
@@ -322,6 +324,8 @@ class Worker:
             elif not isinstance(message, TaskClaim):
                 log.warning("a result is sent again: %s", error)
                 self._unsent.append(message)
+                if isinstance(error, Nacked):  # A subscriber's full queue must not hold up the tasks.
+                    self._copies_from = time.monotonic() + NO_COPIES_SECONDS
 
     def _settle(self, ticket: Ticket) -> None:
         """Acknowledge this ticket's offer, if it came from a queue and is still unacknowledged."""

@@ -15,6 +15,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.client.errors import Nacked
 from rmqcluster.tasks.protocol.bundles import BUNDLE, packed, unpacked
 from rmqcluster.tasks.protocol.messages import Grant, Limits, Offer, Release, Result, TaskClaim, Ticket, encode
 from rmqcluster.tasks.worker import worker as module
@@ -111,6 +112,25 @@ def test_only_the_scheduler_names_a_function_or_a_secret(rig: Rig, caplog: pytes
     assert [(one.ticket.task, one.output) for one in rig.of(Result)] == [("t4", b"9")]
     assert [one.ticket.task for one in rig.of(TaskClaim)] == ["t4"]
     assert caplog.text.count("RMQCLUSTER_SCHEDULER_USER") == 1
+
+
+def test_a_refused_result_is_sent_again_without_its_copy(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A subscriber's queue may be full."""
+    publish = rig.publish
+
+    def refusing_copies(exchange, key, body, properties, timeout=None):
+        confirmed, refused = publish(exchange, key, body, properties), Future()
+        refused.set_exception(Nacked("id", "a queue is full"))
+        return refused if properties.headers else confirmed
+
+    monkeypatch.setattr(rig, "publish", refusing_copies)
+    monkeypatch.setattr(module, "REPORT_SECONDS", 0.01)
+    rig.reply(offer(1))
+    wait_until(lambda: rig.of(Result), PATIENCE_SECONDS, "the result is sent")
+    rig.worker._report_at = 0.0  # The fixture has put off the next report, with which it is sent again.
+    wait_until(lambda: len(rig.of(Result)) == 2, PATIENCE_SECONDS, "it is sent again")
+    headers = [properties.headers for _, properties, message in rig.sent if isinstance(message, Result)]
+    assert headers == [{"CC": ["results.copy.success.square"]}, None]
 
 
 def test_a_change_is_reported_at_once(rig: Rig) -> None:
