@@ -1,7 +1,6 @@
 """`init --hosts`, which writes the directory from which `up` deploys a cluster to hosts. It contacts none of them."""
 
 import secrets
-import shutil
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from rmqcluster.deploy.demo.passed_on import OF_NEW_DEMO
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.project import CLUSTER_ID, REDIS_ON, TLS, HostsProject, host_of, members
 from rmqcluster.deploy.rollout.model import COOKIE, SIZES
-from rmqcluster.deploy.swarm.project import environment, gitignore, init_choices
+from rmqcluster.deploy.swarm.project import environment, gitignore, init_choices, without_tasks
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.targets.choice import observe
 
@@ -73,7 +72,7 @@ def write_files(place: Path, typed_hosts: str, *, overwrite: bool, settings: Map
         # A cluster that is taken over must not get files that it has run without.
         written = [name for name in _SHIPPED if overwrite or (is_new and not (place / name).exists())]
         for name in written:
-            shutil.copyfile(assets.ROOT / name, place / name)
+            (place / name).write_bytes(without_tasks.files(settings).get(name) or (assets.ROOT / name).read_bytes())
         if is_new:
             values = {name: secrets.token_urlsafe(environment.SECRET_BYTES) for name in (CLUSTER_ID, *_SECRETS)}
             values |= {name: value.lower() for name, value in OF_NEW_DEMO.items()}

@@ -12,7 +12,7 @@ import click
 from rmqcluster.base.commands import shell_word
 from rmqcluster.broker.conf.haproxy import configuration
 from rmqcluster.cli.swarm.group import project_here, stack_target, swarm, write_env
-from rmqcluster.deploy.swarm.project import directory, environment, gitignore, init_choices
+from rmqcluster.deploy.swarm.project import directory, environment, gitignore, init_choices, without_tasks
 from rmqcluster.deploy.swarm.project.wanted import COMPOSE, dotenv
 from rmqcluster.errors import OperationRefused
 
@@ -34,8 +34,13 @@ def write_files(place: Path, *, overwrite: bool, choices: Mapping[str, str] | No
     try:
         if choices:
             _refuse_change(dotenv(place, os.environ), choices)
-        missing, different = directory.compare(place)
-        directory.copy([*missing, *(different if overwrite else [])], place)
+        path = dotenv(place, os.environ)
+        variables = environment.read(path, {}) if path.exists() else choices or {}
+        instead = without_tasks.files(variables)
+        missing, different = directory.compare(place, instead)
+        directory.copy([*missing, *(different if overwrite else [])], place, instead)
+        if accounts := without_tasks.missing_accounts(variables):
+            environment.set_values(path, accounts)  # `write_env` adds their passwords
     except OSError as error:
         raise OperationRefused(f"the files cannot be written: {error}") from error
     if missing:
