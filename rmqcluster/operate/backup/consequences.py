@@ -242,7 +242,8 @@ def _of_vhosts(running: Inventory, deviations: Sequence[Deviation]) -> Iterator[
     for row in _written(deviations, "vhosts"):
         vhost = row.get("name", "")
         present_default = defaults.get(row.get("name"))
-        if present_default != default_type(row) and (
+        # Where quorum is the default, a declaration without a type gets that of the existing queue.
+        if default_type(row) not in (present_default, "quorum") and (
             queues := sorted(name for name, kind in queue_types[vhost].items() if kind == present_default)
         ):
             text = (

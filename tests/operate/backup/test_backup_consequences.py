@@ -147,6 +147,12 @@ def test_a_ring_that_cannot_be_restored_is_named():
     assert planned(cluster(is_exact=False, queues=queues, exchanges=[RING], bindings=RINGED), cluster()) == named
 
 
+def test_a_quorum_default_leaves_existing_queues_declarable():
+    vhosts = [{"name": "/fog", "metadata": {"default_queue_type": "quorum"}}]
+
+    assert planned(cluster(vhosts=vhosts), cluster("classic", queues=[queue("a")]))[1] == []
+
+
 def test_another_default_type_and_a_shovel_name_their_queues():
     shovel = {"vhost": "/fog", "component": "shovel", "name": "move", "value": {"src-queue": "a"}}
     running = cluster(queues=[queue("a")], vhosts=[{"name": "/fog", "metadata": {"default_queue_type": "quorum"}}])
