@@ -65,6 +65,8 @@ SETTINGS += [setting for account in ACCOUNTS for setting in account.settings]
 
 SIZE = _policy.shown("RMQCLUSTER_SIZE", "3", parse.whole_number(1, 99))
 """number of members that the cluster should have; a founding needs a majority of them, and surplus nodes do not join"""
+REPLICAS_MAX = _policy.shown("RMQCLUSTER_REPLICAS_MAX", None, parse.whole_number(3, 7), services=MEMBERS)
+"""a quorum queue that declares no size gets a replica on every member, up to this many; 3 if unset, 7 in a new .env"""
 PREFIX = _general.shown(
     "RMQCLUSTER_PREFIX",
     "rabbitmq",

@@ -39,7 +39,6 @@ _LOG = ("log.console = true", "log.console.level = info", "log.console.use_color
 # These keys are left out while an existing cluster is being adopted, where they would lock out `guest`, add replicas
 # and change the type of new queues.
 _NEEDS_CONSENT = ("loopback_users.", "quorum_queue.", overrides.DEFAULT_QUEUE_TYPE)
-_MAX_REPLICAS = 3
 # How often RabbitMQ tries to add missing replicas. Its default of an hour is long for a queue whose first attempt
 # failed.
 _RECONCILE_MILLISECONDS = 60_000
@@ -141,10 +140,9 @@ def _versioned(version: str | None, settings: Settings) -> list[str]:
     numbers = as_numbers(version)
     if numbers is None:
         return []
-    replicas = min(_MAX_REPLICAS, settings.policy.size)
     lines = []
     if numbers >= (4, 1):
-        lines.append(f"quorum_queue.initial_cluster_size = {replicas}")
+        lines.append(f"quorum_queue.initial_cluster_size = {settings.policy.replicas}")
     if numbers >= (4, 0) and "all" in settings.quorum_vhosts:
         # A virtual host that is made by hand takes its default from here.
         lines.append(f"{overrides.DEFAULT_QUEUE_TYPE} = quorum")

@@ -49,7 +49,8 @@ _INSTEAD = {
     "management.tcp.port": "set RMQCLUSTER_MANAGEMENT_PORT instead",
     "management.ssl.port": "set RMQCLUSTER_MANAGEMENT_TLS_PORT instead",
     "net_ticktime": "it is shorter than the grace period; remove it, or lower RMQCLUSTER_PEER_TIMEOUT_SECONDS",
-    _GROUP: "rmqcluster would add the replicas that RMQCLUSTER_SIZE calls for; use x-quorum-initial-group-size",
+    _GROUP: "rmqcluster would add the replicas that RMQCLUSTER_SIZE and RMQCLUSTER_REPLICAS_MAX call for; "
+    "use x-quorum-initial-group-size",
     f"{_RECONCILIATION}.auto_remove": "only `rmqcluster forget` removes the replicas of a member; remove it",
 }
 _TLS_FILES = {"cacertfile": "RMQCLUSTER_TLS_CA", "certfile": "RMQCLUSTER_TLS_CERT", "keyfile": "RMQCLUSTER_TLS_KEY"}

@@ -284,7 +284,7 @@ def test_env_example_lacks_only_its_secrets(tmp_path: Path):
     dotenv.chmod(0o600)
     settings = load({}, dotenv)
 
-    assert settings.policy == Policy()
+    assert settings.policy == Policy(replicas_max=7)
     assert len(settings.accounts) == 6
     assert settings.warnings == ()
 

@@ -89,6 +89,13 @@ def test_keys_follow_the_version(version: str | None, partition: bool, initial: 
     assert "quorum_queue.continuous_membership_reconciliation.target_group_size" not in found
 
 
+@pytest.mark.parametrize(("policy", "count"), [(Policy(size=5, replicas_max=7), "5"), (Policy(size=5), "3")])
+def test_a_new_queue_begins_with_all_its_replicas(policy: Policy, count: str) -> None:
+    found = keys(DATA, "4.2.5", replace(settings(), policy=policy))
+
+    assert found["quorum_queue.initial_cluster_size"] == count
+
+
 @pytest.mark.parametrize(("has_khepri", "pauses"), [(True, False), (False, True), (None, True)])
 def test_a_minority_pauses_unless_the_store_is_known_to_be_khepri(has_khepri: bool | None, pauses: bool) -> None:
     """With Khepri the setting would only make channels withhold their confirms."""
