@@ -169,7 +169,7 @@ def _secret(request: Request) -> str:
 
 def _is_token(secret: str, settings: Settings) -> bool:
     token = settings.http_token
-    return token is not None and hmac.compare_digest(secret.encode(), token.value.encode())
+    return token is not None and bool(secret) and hmac.compare_digest(secret.encode(), token.value.encode())
 
 
 def _password(encoded: str) -> str:
