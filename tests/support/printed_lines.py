@@ -31,7 +31,9 @@ exec("".join(sys.argv[1:]), None, settings)
 app.conf.update(settings)
 app.send_task("{ARRIVED}")
 with app.connection_for_read() as connection:
-    print(connection.SimpleQueue(app.amqp.default_queue).get(timeout=60).headers["task"])
+    message = connection.SimpleQueue(app.amqp.default_queue).get(timeout=60)
+    message.ack()
+    print(message.headers["task"])
 """
 AMQPLIB = f"""
 (async () => {{

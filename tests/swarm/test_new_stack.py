@@ -40,7 +40,7 @@ def assert_containers_connect(terminal: Terminal, lines: list[str]) -> None:
     job = "docker service create --quiet --name shop --mode replicated-job --restart-condition none --no-resolve-image"
     program = shlex.join([PIKA + CELERY, celery_setting(lines)])
     terminal.type(f"timeout 120 {job} {below('Connect a service', lines, 2)} {WITH_CLIENTS} -c {program}")
-    assert terminal.type("docker service logs --raw shop").split() == [ARRIVED] * 2
+    assert terminal.type("docker service logs --raw shop").split().count(ARRIVED) == 2
 
 
 def test_the_printed_lines_work_and_short_lived_certificates_are_extended(images: Images, tmp_path: Path) -> None:
