@@ -203,7 +203,8 @@ def test_one_setting_publishes_every_protocol(single: Swarm, tmp_path: Path) -> 
     names = ",".join(f"rabbitmq_{name}" for name in ("management", "mqtt", "stomp", "stream", "web_mqtt", "web_stomp"))
     (tmp_path / "enabled_plugins").write_text(f"[{names}].\n")
 
-    assert re.search(r"^MQTT:  \S+:1883  \S+:1884  \S+:1885$", operator.up("both"), re.MULTILINE)
+    operator.up("both")
+    assert re.search(r"^MQTT:  \S+:1883  \S+:1884  \S+:1885$", operator("ui"), re.MULTILINE)
     frame = f"CONNECT\nhost:/fog\nlogin:admin\npasscode:{operator.stack.secrets()['MQ_ADMIN_PASS']}\n\n\0"
     with socket.create_connection((operator.host.address, 61614), 20) as stomp:
         stomp.sendall(frame.encode())

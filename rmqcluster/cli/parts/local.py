@@ -26,7 +26,7 @@ from rmqcluster.cli.watch import on_hosts
 from rmqcluster.cli.watch.queues import queues
 from rmqcluster.cli.watch.status import status
 from rmqcluster.cluster.status.format import short_name
-from rmqcluster.deploy.demo import state, tasks
+from rmqcluster.deploy.demo import plugin_ports, proxy, state, tasks
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST
 from rmqcluster.errors import NotRunning, WrongArgument
 from rmqcluster.operate.broker_choice import members_cookie
@@ -157,7 +157,9 @@ def addresses(target: LocalTarget) -> tuple[list[str], list[str]]:
         consoles = plain if demo.tls_in_use is TlsMode.OFF else encrypted
         pages = {node.name: f"http://{HOST}:{node.http_port}/" for node in running}
         login = f"user {ADMIN_USER}, password in {demo.secret_file('admin')}"
+        other_ports = [*plugin_ports.address_lines(demo), *proxy.address_lines(demo)]
     else:
+        other_ports = []
         members = [member for member in read_status(target.session).members if member.running]
         consoles = {
             member.node: f"{'https' if member.tls == TlsMode.ONLY.value else 'http'}://{member.management}/"
@@ -172,7 +174,7 @@ def addresses(target: LocalTarget) -> tuple[list[str], list[str]]:
         if settings.http_login:
             login += "\nfor a page: any user, password RMQCLUSTER_HTTP_TOKEN"
     notes = [login, *(f"page of {short_name(node)}  {url}" for node, url in pages.items())]
-    return [f"{short_name(node)}  {url}" for node, url in consoles.items()], notes
+    return [f"{short_name(node)}  {url}" for node, url in consoles.items()], [*notes, *other_ports]
 
 
 def _page(settings: Settings, address: str, tls: str | None) -> str:

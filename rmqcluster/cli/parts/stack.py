@@ -9,6 +9,7 @@ import click
 
 from rmqcluster.cli.forwarding import has_terminal
 from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, is_tool_call, show_postgres, show_redis
+from rmqcluster.cli.swarm.addresses import published_ports
 from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.deploy.swarm.deploy import report
@@ -62,7 +63,7 @@ def histories(inside: Inside, services: Sequence[str]) -> list[str]:
 
 
 def addresses(target: StackTarget) -> tuple[list[str], list[str]]:
-    """Return two lists of lines: one line for each management console, and notes on the logins and the status pages."""
+    """Return two lists of lines: one line for each management console, and notes on logins, pages and other ports."""
     engine = target.inside.engine
     has_dotenv = target.has_directory and target.dotenv.exists()
     secrets_location = str(target.dotenv) if has_dotenv else ".env, where the stack was deployed"
@@ -73,7 +74,7 @@ def addresses(target: StackTarget) -> tuple[list[str], list[str]]:
         notes += [*pages, f"any user, password RMQCLUSTER_HTTP_TOKEN in {secrets_location}"]
     else:
         notes.append("the status page is on the hosts' ports with PUBLISH=1")
-    return report.consoles(engine, target.stack), notes
+    return report.consoles(engine, target.stack), [*notes, *published_ports(engine, target.stack)]
 
 
 def has_closed_consoles(target: StackTarget) -> bool:

@@ -10,7 +10,6 @@ A *project* is the stack's directory with its variables, and `Inside` runs progr
 import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 import click
@@ -18,14 +17,13 @@ import click
 from rmqcluster.base.commands import ADOPT, STATUS, UP, Command
 from rmqcluster.base.config.table import SIZE
 from rmqcluster.base.steps import to_paste
-from rmqcluster.broker.conf.haproxy import AMQP, listener_name
 from rmqcluster.cli import rollout
 from rmqcluster.cli.forwarding import forward
 from rmqcluster.cli.named_cluster import DEMO_OPTION, STACK_OPTION, resolved
 from rmqcluster.cli.rollout import PlanOptions, plan_options
 from rmqcluster.cli.runner import Question, RunOptions, confirm
-from rmqcluster.cli.swarm import group, host_labels
-from rmqcluster.cli.swarm.group import ask, credentials, pages, place, say_health, stack_target, swarm
+from rmqcluster.cli.swarm import addresses, group, host_labels
+from rmqcluster.cli.swarm.group import ask, place, say_health, stack_target, swarm
 from rmqcluster.cli.swarm.passing import PassingCommand
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
@@ -44,8 +42,8 @@ from rmqcluster.deploy.swarm.deploy import (
     drain,
     reclaim,
     replaced_secrets,
-    report,
     rotation,
+    taken_over,
     up,
     validation,
 )
@@ -53,12 +51,9 @@ from rmqcluster.deploy.swarm.deploy.deployment import deployed_members, stack_pl
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, Inside
 from rmqcluster.deploy.swarm.deploy.overlay import OverlayGuard
 from rmqcluster.deploy.swarm.deploy.platform import SwarmPlatform
-from rmqcluster.deploy.swarm.facts import PROXY
 from rmqcluster.deploy.swarm.images import app_context, image_changes
-from rmqcluster.deploy.swarm.project import app_settings, environment, publishing, tls_stages
+from rmqcluster.deploy.swarm.project import app_settings, environment, publishing
 from rmqcluster.deploy.swarm.project import wanted as project
-from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS
-from rmqcluster.deploy.swarm.project.proxy_wiring import OWN_HOST
 from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
 from rmqcluster.operate.targets.stack import StackTarget
 
@@ -216,7 +211,8 @@ def roll_out(
             with waiting_for("the plan", say):
                 plan = deployment.plan(prepared, platform, inside, remove_leftovers=options.remove_leftovers)
                 secret_history = replaced_secrets.read(inside.engine, prepared, platform.observe())
-            plan = replace(plan, warnings=(*plan.warnings, *notes))
+                to_confirm = taken_over.warnings(inside.engine, prepared, is_reclaiming=options.reclaim_volumes)
+            plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm))
             if secret_history.returning:
                 plan = replace(plan, warnings=(*plan.warnings, *_about_returning(secret_history.returning, dotenv)))
             if plan.steps and not options.as_json:
@@ -227,6 +223,8 @@ def roll_out(
             if options.only_plan:
                 return code
             agree_to_returning(secret_history.returning, options)
+            if to_confirm:
+                ask(taken_over.QUESTION, yes=options.yes)
             plan = rollout.agree(plan, options)
             agreed()
             platform.guard()  # raises if this command has lost the stack's lock
@@ -387,46 +385,5 @@ def _where(inside: Inside) -> str:
 
 
 def _say_addresses(inside: Inside, stack_project: project.Project, is_adopting: bool) -> None:
-    """Print the end of the output of `up`: the consoles, how to connect or to adopt, and reminders about TLS."""
-    if consoles := report.consoles(inside.engine, inside.stack):
-        say("\n" + to_paste("Management consoles", *consoles))
-    if is_adopting:
-        say(ADOPTION_PENDING.format(ADOPT))
-    else:
-        _say_logins(inside, stack_project)
-    for line in tls_stages.reminders(stack_project.tls):
-        say(line)
-
-
-def _say_proxies(inside: Inside, stack_project: project.Project, port: int) -> None:
-    """Print the addresses of the stack's proxies, and how to connect through them. `port` is the AMQP port."""
-    url_for = partial(project.amqp_url, stack_project, project.dotenv(stack_project.directory, os.environ))
-    published = report.published_by_proxy(inside.engine, inside.stack)
-    for listener, addresses in published.items():
-        say(f"{listener.upper()} through the proxies:  {'  '.join(addresses)}")
-    if member_addresses := dict(report.published(inside.engine, inside.stack, port)):
-        say(f"the members without a proxy:  {'  '.join(member_addresses.values())}")
-    options = f'--network {stack_project.network} --env AMQP_URL="{url_for(f"{OWN_HOST}:{port}")}"'
-    say("")
-    say(to_paste("Connect a service to the proxy of its own host, with these options", options))
-    say(
-        to_paste(
-            f"Connect to any proxy inside {stack_project.network}", f'export AMQP_URL="{url_for(f"{PROXY}:{port}")}"'
-        )
-    )
-    for address in published.get(listener_name(AMQP, is_tls=stack_project.uses_tls), [])[:1]:
-        say(to_paste("Connect to one proxy from outside", f'export AMQP_URL="{url_for(address)}"'))
-
-
-def _say_logins(inside: Inside, stack_project: project.Project) -> None:
-    """Print where the passwords are, the status pages, the addresses for other protocols, and how to connect."""
-    say("\n".join([credentials(), *pages(inside), *report.protocols(inside.engine, inside.stack)]))
-    port = AMQP_PORTS.tls if stack_project.uses_tls else AMQP_PORTS.plain
-    if stack_project.has_proxy:
-        _say_proxies(inside, stack_project, port)
-        return
-    internal_addresses = [(f"any broker inside {stack_project.network}", f"rabbitmq:{port}")]
-    say("")
-    for name, address in [*internal_addresses, *report.published(inside.engine, inside.stack, port)]:
-        url = project.amqp_url(stack_project, project.dotenv(stack_project.directory, os.environ), address)
-        say(to_paste(f"Connect to {name}", f'export AMQP_URL="{url}"'))
+    """Print the end of the output of `up`: how to connect, or first how to adopt."""
+    say(ADOPTION_PENDING.format(ADOPT) if is_adopting else addresses.closing(inside.engine, stack_project))

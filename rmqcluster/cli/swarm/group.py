@@ -21,7 +21,7 @@ from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
 from rmqcluster.cli.watch.status import status
 from rmqcluster.deploy.swarm.compose import stack_file
-from rmqcluster.deploy.swarm.deploy import acts, ownership, replaced_secrets, report, rotation, up
+from rmqcluster.deploy.swarm.deploy import acts, ownership, replaced_secrets, rotation, up
 from rmqcluster.deploy.swarm.deploy.health import health_report, settled_health
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.engine.client import Engine
@@ -237,26 +237,6 @@ def health(again: bool) -> int:
             return code, [f"{datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", text]
 
         return watch(refresh, REFRESH_SECONDS)
-
-
-def credentials() -> str:
-    """Return a line that names the administrator's account, and says where its password is."""
-    user = project_here().variables.get("MQ_ADMIN_USER", "admin")
-    return f"user {user}, password MQ_ADMIN_PASS in {_secrets()}"
-
-
-def pages(here: Inside) -> list[str]:
-    """Return lines with the addresses of the status page and its login, or with how to publish the page."""
-    page_lines = report.pages(here.engine, here.stack)
-    login = f"any user, password RMQCLUSTER_HTTP_TOKEN in {_secrets()}"
-    return [*page_lines, login] if page_lines else ["the status page is on the hosts' ports with PUBLISH=1"]
-
-
-def _secrets() -> str:
-    """Say where the stack's `.env` is. It is on the host that deployed the stack, which may not be this one."""
-    target = stack_target()
-    is_here = target.has_directory and target.dotenv.exists()
-    return str(target.dotenv) if is_here else ".env, where the stack was deployed"
 
 
 def say_health(here: Inside, settle_seconds: float = 0.0, *, ignore_full_queues: bool = False) -> int:

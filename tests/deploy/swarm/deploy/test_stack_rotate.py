@@ -250,4 +250,4 @@ def test_up_names_no_login_before_an_adoption(stack, run, monkeypatch, adopting)
     code, out, _ = run("up")
 
     assert code == 0
-    assert ("ADOPTION PENDING" in out, "MQ_ADMIN_PASS" in out, "AMQP_URL" in out) == (adopting, *[not adopting] * 2)
+    assert ("ADOPTION PENDING" in out, "Consoles, logins" in out, "AMQP_URL" in out) == (adopting, *[not adopting] * 2)
