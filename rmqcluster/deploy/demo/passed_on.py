@@ -35,22 +35,16 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.REMOVE_TEMPORARY_QUEUES,
     table.TRANSIENT_QUEUES,
     table.MQTT_QUORUM_SESSIONS,
-<<<<<<< Updated upstream
     table.COPY_RESULTS,
-=======
     table.REPLICAS_MAX,
->>>>>>> Stashed changes
 )
 # The values with which a new demo starts, unless the user gives others.
 OF_NEW_DEMO = {
     table.REMOVE_TEMPORARY_QUEUES.name: "unreachable",
     table.TRANSIENT_QUEUES.name: str(True),
     table.MQTT_QUORUM_SESSIONS.name: str(True),
-<<<<<<< Updated upstream
     table.COPY_RESULTS.name: str(False),
-=======
     table.REPLICAS_MAX.name: "7",
->>>>>>> Stashed changes
 }
 OWN_APPLICATION = "MQ_APP1_"  # the demo has this account anyway
 Values = Mapping[str, str]  # by the variable's name; "" means that it is not set
