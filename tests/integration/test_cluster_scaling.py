@@ -87,11 +87,11 @@ def classic_queue_on(node: str) -> str:
     return f'ok = rabbit_vhost:add(<<"other">>, <<"test">>), {{new, _}} = {declare}, ok.'
 
 
-def spread(cluster: Cluster, size: int) -> None:
+def spread(cluster: Cluster, size: int, replica_count: int = 3) -> None:
     cluster.ask(1, "rebalance", "--replicas", "--yes")
     found = replicas(cluster)
     load = Counter(node for members in found.values() for node in members)
-    assert {len(members) for name, members in found.items() if name != STREAM} == {3}
+    assert {len(members) for name, members in found.items() if name != STREAM} == {replica_count}
     assert len(found[STREAM]) == size
     assert len(load) == size
     assert max(load.values()) - min(load.values()) <= 1
@@ -148,9 +148,12 @@ def missing_from_stream(cluster: Cluster, number: int, confirmed: set[bytes]) ->
     return missing
 
 
-def test_three_five_three_five(make_cluster) -> None:
+@pytest.mark.parametrize(
+    ("settings", "replica_count"), [({}, 5), ({"RMQCLUSTER_REPLICAS_MAX": ""}, 3)], ids=["new", "existing"]
+)
+def test_three_five_three_five(make_cluster, settings: dict[str, str], replica_count: int) -> None:
     """Out with the new members first, in, and out again over the retired volumes."""
-    cluster = make_cluster(5, series="4.2")
+    cluster = make_cluster(5, settings, series="4.2")
     cluster.redis_start()
     start(cluster, 3, 1, 2, 3)
     cluster.await_members(1, 2, 3)
@@ -158,7 +161,7 @@ def test_three_five_three_five(make_cluster) -> None:
         for number in (4, 5):
             start(cluster, 5, number)
             joined(cluster, number)
-        spread(cluster, 5)
+        spread(cluster, 5, replica_count)
         retire(cluster, 5, 4)
         assert {len(members) for members in replicas(cluster).values()} == {3}
         healthy(cluster)
@@ -168,7 +171,7 @@ def test_three_five_three_five(make_cluster) -> None:
             wait_until(lambda number=number: is_held(cluster, number), SECONDS, "it stays out")
             cluster.ask(1, "rejoin", cluster.name(number), "--yes")
         resize(cluster, 5, 1, 2, 3)
-        spread(cluster, 5)
+        spread(cluster, 5, replica_count)
         healthy(cluster)
     cluster.assert_one()
 

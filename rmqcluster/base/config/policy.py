@@ -43,6 +43,7 @@ class Policy:
     grace_seconds: float = 15.0  # how long silence has to last before anything is done that cannot be undone
     set_aside: bool = True
     accepted_links: tuple[tuple[str, str], ...] = ()  # pairs of node names
+    replicas_max: int = 3
 
     @property
     def roll_call_seconds(self) -> float:
@@ -69,4 +70,4 @@ class Policy:
     @property
     def replicas(self) -> int:
         """How many replicas a queue gets by default."""
-        return min(3, self.size)
+        return min(self.replicas_max, self.size)

@@ -92,7 +92,7 @@ class Ctl:
         self._socket: ViewSocket | None = None
         self.replicas = Replicas(self, settings.node, settings.policy.replicas)
         self.repairs = PartRepairs(self, settings.node, self.replicas.queues)
-        self.relocation = Relocation(self, self.replicas, settings.node)
+        self.relocation = Relocation(self, self.replicas, settings.node, settings.policy.replicas_max)
         self.recovery = Recovery(self, self.replicas, settings.node, scripts.version)
         self.tables = Tables(self, settings.node)
 

@@ -11,7 +11,7 @@ from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS,
 from rmqcluster.cluster.core import placement
 from rmqcluster.cluster.core.operations import RELOCATE_SECONDS
 from rmqcluster.cluster.core.placement import Steps
-from rmqcluster.cluster.core.queues import copies, facts
+from rmqcluster.cluster.core.queues import copies, facts, growth
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.cluster.core.upkeep import listed
@@ -63,7 +63,9 @@ class _ToolsOnNode:
 class Relocation:
     """Implements the supervisor's `Relocating` interface for the member `node`.
 
-    The methods are slow, so call them on a worker thread. All of them raise CommandFailed.
+    A queue that declares no size has a replica on every member, up to `replicas_max`. The configured size plays no
+    part, because it may still be the old one. The methods are slow, so call them on a worker thread. All of them
+    raise CommandFailed.
     """
 
     def __init__(
@@ -71,6 +73,7 @@ class Relocation:
         tools: NodeTools,
         replicas: Replicas,
         node: str,
+        replicas_max: int = growth.REDUNDANT_COUNT,
         *,
         sleep: Callable[[float], None] = time.sleep,
         monotonic: Callable[[], float] = time.monotonic,
@@ -78,6 +81,7 @@ class Relocation:
         self._tools = tools
         self._replicas = replicas
         self._node = node
+        self._replicas_max = replicas_max
         self._sleep = sleep
         self._monotonic = monotonic
 
@@ -87,7 +91,7 @@ class Relocation:
         `show` gets each inspection that is made meanwhile, here and in `evacuate`.
         """
         self._place_coordinator(self._replicas.queues().members)
-        return self._follow(placement.spreading, RELOCATE_SECONDS, show)
+        return self._follow(lambda report: placement.spreading(report, self._replicas_max), RELOCATE_SECONDS, show)
 
     def evacuate(self, staying: frozenset[str], show: Show | None = None) -> bool:
         """Move all of this member's replicas to the `staying` members, and then disconnect its clients.
@@ -98,7 +102,7 @@ class Relocation:
         """
 
         def plan(report: QueueReport) -> Steps:
-            steps = placement.evacuation(report, self._node, staying)
+            steps = placement.evacuation(report, self._node, staying, self._replicas_max)
             if steps.withheld and not steps.labels:
                 raise CommandFailed(f"{self._node} stays, since {placement.no_room(steps.withheld)}")
             return steps
@@ -124,7 +128,7 @@ class Relocation:
         self._tools.eval_json(json_call(_STOP, coordinator), deadline_seconds=STOP_SECONDS)
         remote_tools = _ToolsOnNode(self._tools, staying_node)
         replicas = Replicas(
-            remote_tools, staying_node, placement.DEFAULT_TARGET, sleep=self._sleep, monotonic=self._monotonic
+            remote_tools, staying_node, self._replicas_max, sleep=self._sleep, monotonic=self._monotonic
         )
         report = replicas.queues()
         if late_queues := (*facts.dies_with(report, self._node), *facts.replicas_on(report, self._node)):

@@ -4,7 +4,8 @@ A replica moves in steps: a new one is added, it catches up, and only then is th
 `spreading` derive each queue's next step from one inspection alone, so an interrupted move continues from whatever is
 found.
 
-A queue's *target* is how many replicas it should have. A member's *load* is how many replicas it has.
+A queue's *target* is how many replicas it should have, and `default` is the target of a queue that declares none, or
+all members if there are fewer. A member's *load* is how many replicas it has.
 """
 
 from collections import Counter
@@ -13,14 +14,12 @@ from dataclasses import dataclass, field, replace
 
 from rmqcluster.base.commands import CONVERT_ALL, Chain, Command
 from rmqcluster.cluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport, target
+from rmqcluster.cluster.core.queues.growth import REDUNDANT_COUNT
 from rmqcluster.cluster.core.queues.pacing import CopyTurns
 from rmqcluster.cluster.core.queues.plugin_data import why_not_leave
 from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, reason, remedy, replica_size
 from rmqcluster.cluster.core.upkeep import listed
 
-# The target of a quorum queue that declares none, or all members if there are fewer. It does not come from the
-# executor's configured size, which may still be the old one.
-DEFAULT_TARGET = 3
 MOVING_MAX = 25  # how many queues may have an extra replica at the same time while replicas are spread
 NAMED_MAX = 10  # how many classic queues a refusal names
 NOBODY_STAYS = "no member would be left"
@@ -51,12 +50,12 @@ class Steps:
         )
 
 
-def evacuation(report: QueueReport, node: str, staying: frozenset[str]) -> Steps:
+def evacuation(report: QueueReport, node: str, staying: frozenset[str], default: int = REDUNDANT_COUNT) -> Steps:
     """Return the next steps that take all replicas off `node`.
 
     New replicas go only to `staying` members that have room. A replica is removed without a substitute if its queue
-    keeps its target anyway, or if every staying member already has one. By default a stream has a replica on every
-    member. If there is no room for that, it does not hold `node` back as long as it keeps its redundancy.
+    keeps its target anyway, or if every staying member already has one. An extra replica (see `growth.py`) for which
+    there is no room does not hold `node` back.
     """
     steps = Steps()
     load = _load(report)
@@ -67,17 +66,18 @@ def evacuation(report: QueueReport, node: str, staying: frozenset[str]) -> Steps
             continue
         other_replicas = queue.members - {node}
         candidates = staying - queue.members
-        member_count = len(staying) if room.with_room(queue, candidates) else 0
+        has_room = room.with_room(queue, candidates)
+        wanted = _target(queue, default, len(staying)) if has_room else _target(queue, REDUNDANT_COUNT, 0)
         if queue.leader is None or not other_replicas <= queue.caught_up:
             steps.waiting.append(queue)
-        elif not other_replicas & staying or (candidates and len(other_replicas) < _target(queue, member_count)):
+        elif not other_replicas & staying or (candidates and len(other_replicas) < wanted):
             _add(steps, queue, candidates, load, room)
         else:
             _remove(steps, queue, node, other_replicas & staying, leaders)
     return _paced(steps, report)
 
 
-def spreading(report: QueueReport) -> Steps:
+def spreading(report: QueueReport, default: int = REDUNDANT_COUNT) -> Steps:
     """Return the next steps towards the same number of replicas on every member. All members have to be running.
 
     A queue with one replica more than its target is in the middle of a move. A queue with even more was grown on
@@ -90,7 +90,7 @@ def spreading(report: QueueReport) -> Steps:
     at_target = []
     member_count = len(report.members)
     for queue in _replicated(report):
-        extra = len(queue.members) - min(_target(queue, member_count), member_count)
+        extra = len(queue.members) - min(_target(queue, default, member_count), member_count)
         if extra > 1:
             continue
         if queue.leader is None or not queue.members <= queue.caught_up:
@@ -210,12 +210,12 @@ def _remove(steps: Steps, queue: QueueFacts, node: str, heirs: frozenset[str], l
         steps.remove.append((queue, node))
 
 
-def _target(queue: QueueFacts, members: int) -> int:
+def _target(queue: QueueFacts, default: int, members: int) -> int:
     """Return how many replicas the queue should have among so many `members`.
 
     The lease holder never grows a queue that RabbitMQ reconciles itself, but such a queue moves like any other.
     """
-    return max(1, target(replace(queue, reconciled=False), DEFAULT_TARGET, members))
+    return max(1, target(replace(queue, reconciled=False), default, members))
 
 
 def _replicated(report: QueueReport) -> list[QueueFacts]:

@@ -1,9 +1,9 @@
 """Plans which missing replicas the lease holder adds, and on which members. Pure.
 
 A queue's *target* is how many replicas it should have, and `default` is the target of a queue that declares none. A
-stream that declares none also gets *extra* replicas beyond that, so that clients can read it through every member. A
-replica is *withheld* if no member is known to have disk space for it. A queue that RabbitMQ reconciles itself gets no
-replicas here.
+stream that declares none gets one on every member, so that clients can read it through each. Without a declared target,
+three replicas are *redundancy*, and any beyond them are *extra*. A replica is *withheld* if no member is known to have
+disk space for it. A queue that RabbitMQ reconciles itself gets no replicas here.
 """
 
 from collections import Counter
@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from rmqcluster.cluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport, cache_last, strays, target
 from rmqcluster.cluster.core.queues.pacing import CopyTurns
 from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, replica_size
+
+REDUNDANT_COUNT = 3  # so many replicas survive the loss of a member
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,8 +31,8 @@ def plan(report: QueueReport, running: frozenset[str], default: int = 3) -> Grow
     """Place the missing replicas evenly on the `running` nodes. The same report always gives the same plan.
 
     A queue without a leader can take no replica, and a replica on a node outside the cluster does not count. Disk space
-    goes to redundancy first, and to small queues before large ones. A stream then gets its extra replicas one at a
-    time, because each counts towards its majority at once, and RabbitMQ refuses another while one lags.
+    goes to redundancy first, and to small queues before large ones. A queue then gets its extra replicas one at a
+    time, because each may count towards its majority at once, and RabbitMQ may refuse another while one lags.
 
     Large queues wait for their turn, as `pacing.py` decides. Their disk space is reserved meanwhile.
     """
@@ -65,7 +67,7 @@ def plan(report: QueueReport, running: frozenset[str], default: int = 3) -> Grow
     below_target = (queue for queue in growable if _count(queue, report) < target(queue, default, len(report.members)))
     growing = sorted(below_target, key=lambda queue: (room.needed(queue) or 0, queue.vhost, queue.name))
     for queue in growing:
-        place(queue, target(queue, default) - _count(queue, report))
+        place(queue, _required(queue, default) - _count(queue, report))
     for queue in growing:
         if not lacks_redundancy(queue, report, default) and queue.members & candidates <= queue.caught_up:
             place(queue, 1)
@@ -123,8 +125,13 @@ def withheld(report: QueueReport, default: int = 3) -> tuple[Withheld, ...]:
 
 
 def lacks_redundancy(queue: QueueFacts, report: QueueReport, default: int) -> bool:
-    """Tell whether the queue has fewer replicas than its target. A stream's extra replicas are not required."""
-    return _count(queue, report) < target(queue, default)
+    """Tell whether the queue has fewer replicas than its target, apart from extra ones."""
+    return _count(queue, report) < _required(queue, default)
+
+
+def _required(queue: QueueFacts, default: int) -> int:
+    """Return the queue's target without its extra replicas."""
+    return target(queue, min(default, REDUNDANT_COUNT))
 
 
 def _count(queue: QueueFacts, report: QueueReport) -> int:

@@ -171,7 +171,7 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
     leaderless = queue_facts.leaderless(report)
     by_replica_counts = Counter(
         (len(queue.online - queue.incomplete), queue_facts.wanted(queue, report, default))
-        for queue in queue_facts.short(report, default)
+        for queue in _short(report, default)
     )
     shortages = [
         f"{_many(queue_count, 'queue')} at {online}/{wanted} replicas"
@@ -216,6 +216,18 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
         yield QueueNote(f"{count}: {_listed(single_labels)}", kind=NoteKind.SINGLE_REPLICA)
 
 
+def _short(report: QueueReport, default: int) -> list[QueueFacts]:
+    """Return the queues that lack running replicas, except those that only lack room for extra ones."""
+    without_room = {replica.queue.label for replica in growth.withheld(report, default)}
+    return [
+        queue
+        for queue in queue_facts.short(report, default)
+        if queue.label not in without_room
+        or queue.online - queue.incomplete != queue.members
+        or growth.lacks_redundancy(queue, report, default)
+    ]
+
+
 def _refused(report: QueueReport, default: int) -> Iterator[QueueNote]:
     """Yield a note about replicas that RabbitMQ keeps refusing, with its reason for the first of them."""
     if refused := growth.refused(report, default):
@@ -231,15 +243,19 @@ def _refused(report: QueueReport, default: int) -> Iterator[QueueNote]:
 def _withheld(report: QueueReport, default: int) -> Iterator[QueueNote]:
     """Yield notes about replicas that are not added for lack of disk space.
 
-    A stream that keeps its redundancy should not degrade the verdict. Its note has the kind DRIFT, because earlier
-    releases know that kind to be harmless.
+    A queue that keeps its redundancy should not degrade the verdict, which would keep `up` from changing anything. Its
+    note has the kind DRIFT, because earlier releases know that kind to be harmless.
     """
     withheld = growth.withheld(report, default)
     if for_redundancy := [replica for replica in withheld if growth.lacks_redundancy(replica.queue, report, default)]:
         yield QueueNote(_why_withheld(for_redundancy, "queue"), remedy(for_redundancy[0]))
-    if for_readers := [replica for replica in withheld if not growth.lacks_redundancy(replica.queue, report, default)]:
-        text = f"{_why_withheld(for_readers, 'stream')}; a member without a replica refuses a stream's consumers"
-        yield QueueNote(text, remedy(for_readers[0]), NoteKind.DRIFT)
+    extra = [replica for replica in withheld if not growth.lacks_redundancy(replica.queue, report, default)]
+    for kind, noun, cost in (
+        (QueueKind.QUORUM, "queue", "such a queue survives the loss of fewer members than the cluster does"),
+        (QueueKind.STREAM, "stream", "a member without a replica refuses a stream's consumers"),
+    ):
+        if of_kind := [replica for replica in extra if replica.queue.kind is kind]:
+            yield QueueNote(f"{_why_withheld(of_kind, noun)}; {cost}", remedy(of_kind[0]), NoteKind.DRIFT)
 
 
 def _why_withheld(replicas: list[Withheld], noun: str) -> str:
