@@ -134,10 +134,18 @@ def parse(answer: Any) -> ConversionFacts:
 
 
 def _member(row: Row) -> MemberFacts:
-    memory = row["memory"] or (None, None)
-    settings = row["queue_limit"], row["strict"]
-    chooses_types = row.get("chooses_types", False)
-    return MemberFacts(row["name"], row["version"], row["disk"], row["drained"], *settings, *memory, chooses_types)
+    memory_bytes, memory_limit = row["memory"] or (None, None)
+    return MemberFacts(
+        row["name"],
+        row["version"],
+        disk_bytes=row["disk"],
+        is_drained=row["drained"],
+        queue_limit=row["queue_limit"],
+        is_strict=row["strict"],
+        memory_bytes=memory_bytes,
+        memory_limit=memory_limit,
+        chooses_types=row.get("chooses_types", False),
+    )
 
 
 def _vhost(row: Row) -> VhostFacts:
