@@ -240,8 +240,8 @@ def temporary_queues(view: StoreView | None, settings: Settings) -> Iterator[Fin
     is_concerned = settings.policy.size > 1 and any(can_run_janitor(announcement.version) for announcement in announced)
     if is_concerned and settings.remove_temporary_queues is None:
         fix = (
-            f"set {temporary.SETTING}=unreachable on all members; one that is only cut off then loses the messages in "
-            "those queues. To keep them, set it to exited"
+            f"set {temporary.SETTING}=unreachable on all members; one that is only cut off then loses its exclusive "
+            "queues, and the transient ones that clients need meanwhile. To keep them all, set it to exited"
         )
         yield Finding("temporary queues", Level.WARN, "those of a lost host block clients until it returns", fix)
 

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 import pytest
-from pika.exceptions import AMQPError, ConnectionClosedByBroker
+from pika.exceptions import AMQPError, ChannelClosedByBroker, ConnectionClosedByBroker
 
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client.topology import through_any
@@ -155,7 +155,9 @@ def test_a_durable_queue_survives_the_return_of_an_expired_queue_of_its_name(mem
         for kind in kinds:
             channel.queue_declare(f"lost.{kind}", arguments=HERE | {"x-expires": 8000})
     members.pause(1)
-    wait_until(lambda: not kinds & names(members), PATIENCE_SECONDS, "the temporary queues are removed")
+    for kind in kinds:
+        with members.channel(2) as channel, pytest.raises(ChannelClosedByBroker, match="no queue"):
+            channel.queue_declare(f"lost.{kind}", passive=True)
     with members.channel(2) as channel:
         for kind in kinds:
             channel.queue_declare(f"lost.{kind}", durable=True, arguments=HERE | {"x-queue-type": kind})

@@ -16,7 +16,10 @@ main([Sources, Plugins]) ->
         fun questions_for_cancelled_consumers/0, fun scans_in_100_rounds/0, fun queue_that_is_listed_late/0,
         fun queue_while_removal_is_off/0, fun reminders_of_a_leader/0, fun reminders_of_a_former_leader/0,
         fun reminders_of_a_slow_leader/0, fun reminders_of_a_stopped_leader/0,
-        fun writes_for_queues_that_others_removed/0, fun questions_in_three_searches/0, fun search_after_a_loss/0]].
+        fun writes_for_queues_that_others_removed/0, fun questions_in_three_searches/0, fun search_after_a_loss/0,
+        fun unneeded_queues/0, fun declared_queues/0, fun awaited_queues/0, fun queues_with_publishers/0,
+        fun queues_of_an_exited_broker/0, fun need_in_an_earlier_absence/0, fun consumer_of_a_kept_queue/0,
+        fun notes_on_kept_queues/0]].
 
 %% The cases.
 
@@ -97,7 +100,77 @@ search_after_a_loss() ->
         end
     end || Change <- [nodedown, nodeup]].
 
+unneeded_queues() -> left_after(fun(_) -> ok end).
+declared_queues() -> left_after(fun(_) -> use(queue_declared, [name(plain)]) end).
+awaited_queues() -> left_after(fun(#{bound := Queue}) -> use(retry_wait, [Queue, function, function, 1]) end).
+queues_with_publishers() -> left_after(fun(Queues) -> lists:foreach(fun publish/1, maps:values(Queues)) end).
+
+need_in_an_earlier_absence() ->
+    left_after(fun(_) ->
+        use(queue_declared, [name(plain)]),
+        rmqcluster_janitor_demand:forget(lost@nowhere),
+        rmqcluster_janitor_demand:listen(lost@nowhere)
+    end).
+
+queues_of_an_exited_broker() ->
+    cut_off(),
+    rounds(2, rmqcluster_janitor_peer:absence(lost@nowhere, shutdown)),
+    ets:info(rabbit_khepri_queue, size).
+
+consumer_of_a_kept_queue() ->
+    cut_off(),
+    Client = client(),
+    ets:insert(rmqcluster_cancelled, {{Client, name(plain)}, 0}),
+    settled(fun() -> rounds(2, rmqcluster_janitor_peer:absence(lost@nowhere, noconnection)) end),
+    {state_of(Client), ets:member(rabbit_khepri_queue, name(plain))}.
+
+notes_on_kept_queues() ->
+    left_after(fun(_) -> use(queue_declared, [name(plain)]) end),
+    [hd(string:split(binary_to_list(Text), " of the")) || [_, _, Text] <- rmqcluster_janitor:notes()].
+
 %% Their steps.
+
+%% Lets a majority lose a member with four kinds of temporary queues, and returns those by their kind.
+cut_off() ->
+    application:set_env(rmqcluster, removes_unreachable, true),
+    register(rmqcluster_janitor, self()),
+    [await_exit(Earlier) || Earlier <- [whereis(rmqcluster_janitor_demand)], is_pid(Earlier)],
+    register(rmqcluster_janitor_demand, spawn_link(fun rmqcluster_janitor_demand:watch/0)),
+    Kinds = [{1, exclusive, false, lost_pid(9)}, {2, plain, false, none}, {3, bound, false, none},
+        {4, auto_delete, true, none}],
+    Queues = maps:from_list([{Kind, amqqueue:new(
+        name(Kind), lost_pid(Number), false, IsAutoDelete, Owner, [], <<"/">>, #{}, rabbit_classic_queue)}
+        || {Number, Kind, IsAutoDelete, Owner} <- Kinds]),
+    ets:insert(rabbit_khepri_queue, maps:values(Queues)),
+    Queues.
+
+%% Calls Use while a member is cut off. Returns the kinds of queues that remain, and those of them that block nobody.
+left_after(Use) ->
+    Queues = cut_off(),
+    Absence = rounds(2, rmqcluster_janitor_peer:absence(lost@nowhere, noconnection)),
+    await_idle(whereis(rmqcluster_janitor_demand)),
+    Use(Queues),
+    await_idle(whereis(rmqcluster_janitor_demand)),
+    rounds(3, Absence),
+    Harmless = rmqcluster_janitor_demand:blocking_nobody(lost@nowhere),
+    Left = [Kind || Kind <- lists:sort(maps:keys(Queues)), ets:member(rabbit_khepri_queue, name(Kind))],
+    {Left, [Kind || Kind <- Left, lists:member(amqqueue:get_pid(map_get(Kind, Queues)), Harmless)]}.
+
+use(queue_declared, Arguments) -> apply(rabbit_core_metrics, queue_declared, Arguments);
+use(retry_wait, Arguments) -> apply(rabbit_amqqueue, retry_wait, Arguments).
+
+%% Publishes with RabbitMQ's own code, so that a change of its functions or its state shows.
+publish(Queue) ->
+    {ok, State} = rabbit_classic_queue:init(Queue),
+    rabbit_classic_queue:deliver([{Queue, State}], message, #{}).
+
+await_idle(Pid) ->
+    Delivered = erlang:trace_delivered(all),
+    receive {trace_delivered, all, Delivered} -> ok end,
+    case process_info(Pid, [status, current_function, message_queue_len]) of
+        [{_, waiting}, {_, {rmqcluster_janitor_demand, loop, 2}}, {_, 0}] -> ok;
+        _ -> await_idle(Pid)
+    end.
 
 %% The functions of ETS that read the table of all connections while a client is disconnected.
 reads_of_connections(Disconnect) ->
@@ -155,7 +228,15 @@ stand_in_for_a_broker() ->
     end,
     Delete = fun(Name, _, _) -> add(writes), ets:delete(rabbit_khepri_queue, Name), ok end,
     stand_in(rabbit_db_queue, #{get => Lookup, delete_if => Delete}),
-    stand_in(rabbit_amqqueue, #{consumers => fun(_) -> add(consumers_asked), value(consumers) end}),
+    stand_in(rabbit_amqqueue, #{consumers => fun(_) -> add(consumers_asked), value(consumers) end,
+        retry_wait => fun(_, _, _, _) -> ok end}),
+    stand_in(rabbit_core_metrics, #{queue_declared => fun(_) -> ok end}),
+    stand_in(rabbit_db_binding, #{get_all_for_destination => fun(Name) -> [binding || Name =:= name(bound)] end}),
+    stand_in(rabbit_nodes, #{list_members => fun() -> [node()] end}),
+    stand_in(net_adm, #{names => fun(_) -> {error, timeout} end}),
+    stand_in(mc, #{prepare => fun(_, Message) -> Message end, set_annotation => fun(_, _, Message) -> Message end}),
+    stand_in(rabbit_guid, #{gen => fun() -> guid end}),
+    stand_in(delegate, #{invoke_no_result => fun(_, _) -> ok end}),
     stand_in(ra, #{local_query => fun(_, _, _) -> value(query_result) end}),
     stand_in(rabbit_boot_state, #{get => fun() -> ready end}),
     stand_in(rabbit_khepri, #{get => fun(_) -> {ok, rmqcluster_janitor:boot_of(lost_pid(1))} end}),
@@ -167,14 +248,16 @@ stand_in(Module, Functions) ->
     Definitions = [begin
         persistent_term:put({Module, Name}, Function),
         {arity, Arity} = erlang:fun_info(Function, arity),
-        Arguments = lists:join(",", [[Letter] || Letter <- lists:sublist("ABC", Arity)]),
+        Arguments = lists:join(",", [[Letter] || Letter <- lists:sublist("ABCD", Arity)]),
         io_lib:format("~s(~s) -> (persistent_term:get({~s, ~s}))(~s).", [Name, Arguments, Module, Name, Arguments])
     end || {Name, Function} <- maps:to_list(Functions)],
     Forms = [element(2, erl_parse:parse_form(element(2, erl_scan:string(lists:flatten(Text)))))
         || Text <- Definitions],
     load(compile:forms([{attribute, 1, module, Module} | Forms], [export_all])).
 
-load({ok, Module, Code}) -> {module, Module} = code:load_binary(Module, "", Code).
+load({ok, Module, Code}) ->
+    code:unstick_mod(Module),
+    {module, Module} = code:load_binary(Module, "", Code).
 
 %% A connection of MQTT 3.1.1, which RabbitMQ closes with a message.
 client() ->
@@ -213,6 +296,8 @@ run(Case) ->
         [ets:new(Table, [named_table, public, {keypos, 2}]) || Table <- [tracked_connection, rabbit_khepri_queue]],
         ets:new(rmqcluster_notes, [named_table, public, ordered_set]),
         rmqcluster_janitor_clients:new(),
+        rmqcluster_janitor_demand:new(),
+        application:unset_env(rmqcluster, removes_unreachable),
         exit({result, Case()})
     end),
     receive
@@ -229,5 +314,9 @@ settled(Function) ->
 await_exits(Before) ->
     case processes() -- Before of
         [] -> ok;
-        [Pid | _] -> Monitor = monitor(process, Pid), receive {'DOWN', Monitor, _, _, _} -> await_exits(Before) end
+        [Pid | _] -> await_exit(Pid), await_exits(Before)
     end.
+
+await_exit(Pid) ->
+    Monitor = monitor(process, Pid),
+    receive {'DOWN', Monitor, _, _, _} -> ok end.

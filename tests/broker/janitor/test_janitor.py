@@ -60,6 +60,32 @@ def test_no_queue_is_removed_while_the_removal_is_off(results):
     assert results["queue_while_removal_is_off"] == "1"
 
 
+@pytest.mark.parametrize(
+    ("case", "left", "blocking_nobody"),
+    [
+        ("unneeded_queues", "auto_delete,bound,plain", "auto_delete,bound,plain"),
+        ("declared_queues", "auto_delete,bound", "auto_delete,bound"),
+        ("awaited_queues", "auto_delete,plain", "auto_delete,plain"),
+        ("queues_with_publishers", "plain", ""),
+        ("need_in_an_earlier_absence", "auto_delete,bound,plain", "auto_delete,bound,plain"),
+    ],
+)
+def test_an_unreachable_members_transient_queue_stays_until_it_is_needed(results, case, left, blocking_nobody):
+    assert results[case] == f"{{[{left}],[{blocking_nobody}]}}"
+
+
+def test_no_queue_of_an_exited_broker_is_kept(results):
+    assert results["queues_of_an_exited_broker"] == "0"
+
+
+def test_the_cancelled_consumer_of_a_kept_queue_is_disconnected(results):
+    assert results["consumer_of_a_kept_queue"] == "{disconnected,true}"
+
+
+def test_the_history_counts_removed_and_kept_queues_once(results):
+    assert results["notes_on_kept_queues"] == '["saw 1","keeps 3","saw 1"]'
+
+
 def test_a_queue_that_another_member_has_removed_costs_no_write(results):
     assert results["writes_for_queues_that_others_removed"] == "10"
 

@@ -9,6 +9,7 @@
 %% For each member, this one included:
 %% - `leaders` reminds this broker's channels of the quorum queues that it leads.
 %% For this broker:
+%% - `demand` finds out which queues of an unreachable member its clients need.
 %% - `orphans` ends its own temporary queues once other members have removed them.
 %% - `namesakes` protects the durable queues that have taken the name of a removed queue.
 %% - `raft` ends the broker if its Raft systems crash.
@@ -136,6 +137,7 @@ start() ->
     process_flag(trap_exit, true),
     ets:new(rmqcluster_notes, [named_table, public, ordered_set]),
     rmqcluster_janitor_clients:new(),
+    rmqcluster_janitor_demand:new(),
     self() ! tick,
     loop(#{}).
 
@@ -150,7 +152,7 @@ loop(Jobs) ->
             attempt(fun rmqcluster_janitor_clients:report/0, ok),
             Peers = attempt(fun() -> rabbit_nodes:list_members() -- [node()] end, []),
             PeerJobs = [{Job, Node} || Job <- [peer, link, backlog, leaders], Node <- Peers],
-            OwnJobs = [raft, orphans, namesakes, sockets, {leaders, node()} | pacing_jobs()],
+            OwnJobs = [raft, demand, orphans, namesakes, sockets, {leaders, node()} | pacing_jobs()],
             Missing = (OwnJobs ++ PeerJobs) -- maps:values(Jobs),
             loop(maps:merge(Jobs, maps:from_list([{spawn_link(fun() -> run(Job) end), Job} || Job <- Missing])));
         {'EXIT', Pid, _} ->
@@ -170,6 +172,7 @@ run(orphans) -> rmqcluster_janitor_orphans:watch();
 run(sockets) -> rmqcluster_janitor_sockets:watch();
 run(window) -> rmqcluster_janitor_window:watch();
 run(intake) -> rmqcluster_janitor_intake:watch();
+run(demand) -> register(rmqcluster_janitor_demand, self()), rmqcluster_janitor_demand:watch();
 run(namesakes) -> register(rmqcluster_janitor_namesakes, self()), rmqcluster_janitor_namesakes:watch(#{});
 run({backlog, Node}) -> rmqcluster_janitor_backlog:watch(Node);
 run({leaders, Node}) -> rmqcluster_janitor_leaders:watch(Node);

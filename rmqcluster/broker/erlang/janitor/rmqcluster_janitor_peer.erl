@@ -1,6 +1,6 @@
 %% A job of the janitor: watches one other member. While that member is away, it removes the member's temporary queues,
 %% and disconnects ("frees") the clients of this broker that would wait for them. Being away is not enough for a
-%% removal: removable/2 has the conditions.
+%% removal: sort_out/2 has the conditions.
 -module(rmqcluster_janitor_peer).
 -export([watch/1]).
 -export([remove_record/1]).  % for a test
@@ -25,6 +25,7 @@ watch(Node) ->
 %% - `replaceable`: the names of those that clients will replace by new ones.
 %% - `frees_until`: until when the clients of those are freed.
 %% - `unreported`: the number of temporary queues whose removal is not in the history yet.
+%% - `has_kept`: whether the history says that some are kept.
 %% - `round` and `remaining`: the number of the next round of cleaning up, and the queues that the last one found.
 absence(Node, Reason) ->
     Since = erlang:monotonic_time(second) - 5,  % publishers may have learnt of the loss first
@@ -34,7 +35,8 @@ absence(Node, Reason) ->
     %% queue of a new name.
     IsReplaceable = fun(Queue) -> rmqcluster_janitor:is_temporary(Queue) orelse amqqueue:is_auto_delete(Queue) end,
     Absence = #{node => Node, since => Since, dead => Dead, classic => names(Queues), replaceable => #{},
-        frees_until => now_ms(), unreported => 0, round => 1, remaining => []},
+        frees_until => now_ms(), unreported => 0, has_kept => false, round => 1, remaining => []},
+    listen_for_demand(Queues, Absence),
     noting(lists:filter(IsReplaceable, Queues), Absence).
 
 %% Cleans up in rounds, with growing pauses, until the member is back or forgotten. Then it frees the clients of all its
@@ -43,8 +45,10 @@ follow(#{node := Node, classic := Classic, replaceable := Replaceable} = Absence
     timer:sleep(PauseMs),
     case attempt(fun() -> presence(Node) end, away) of
         away -> follow(attempt(fun() -> clean_up(Absence) end, Absence), min(2 * PauseMs, 1000));
-        back -> free_clients(maps:merge(Classic, Replaceable), Absence), watch(Node);
-        forgotten -> free_clients(maps:merge(Classic, Replaceable), Absence)
+        Outcome ->
+            rmqcluster_janitor_demand:forget(Node),
+            free_clients(maps:merge(Classic, Replaceable), Absence),
+            Outcome =:= back andalso watch(Node)
     end.
 
 %% Returns `back` if the member serves again, `forgotten` if it is no member any more, and otherwise `away`.
@@ -57,17 +61,40 @@ presence(Node) ->
         false -> forgotten
     end.
 
-%% Runs one round: removes the member's temporary queues if that is allowed or, once none is left, frees their clients.
-%% Returns the new state.
-clean_up(#{replaceable := Replaceable, frees_until := FreesUntil, round := Round} = Before) ->
+%% Runs one round: removes the member's temporary queues that are due or, once only those are left that are kept on
+%% purpose, frees the clients of them all. Returns the new state.
+clean_up(#{node := Node, round := Round} = Before) ->
     Queues = lists:filter(fun rmqcluster_janitor:is_temporary/1, remaining_queues(Before)),
     Absence = Before#{round := Round + 1, remaining := Queues},
-    case Queues of
-        [] -> now_ms() < FreesUntil andalso free_clients(Replaceable, Absence), report(Absence);
-        _ ->
-            rmqcluster_janitor:removes_queues() andalso remove(in_own_order(removable(Queues, Absence))),
-            noting(Queues, Absence)
+    listen_for_demand(Queues, Absence),
+    {Due, Kept} = sort_out(Queues, Absence),
+    rmqcluster_janitor_demand:keep(Node, pids(Kept)),
+    case length(Queues) - length(Kept) of
+        0 -> settle(Kept, Absence);
+        _ -> remove(in_own_order(Due)), noting(Queues, Absence)
     end.
+
+%% Frees the clients for a while after each removal, and reports it. The consumers of a kept queue are freed too, since
+%% RabbitMQ has cancelled them. If they come back for it, it is needed.
+settle(Kept, #{unreported := Count} = Before) ->
+    #{replaceable := Names, frees_until := FreesUntil} = Absence = case length(Kept) of
+        Count -> rmqcluster_janitor_namesakes:guard(Kept), Before;
+        _ -> noting(Kept, Before#{frees_until := now_ms() + late_rejections_ms()})
+    end,
+    now_ms() < FreesUntil andalso free_clients(Names, Absence),
+    report(length(Kept), Absence).
+
+%% Has the clients watched while there are queues that may be kept until they are needed.
+listen_for_demand(Queues, #{node := Node, dead := Dead}) ->
+    MayKeep = rmqcluster_janitor:removes_queues() andalso rmqcluster_janitor:removes_unreachable()
+        andalso pids(lists:filter(fun is_shared/1, Queues)) -- Dead =/= [],
+    case MayKeep of
+        true -> rmqcluster_janitor_demand:listen(Node);
+        false -> rmqcluster_janitor_demand:forget(Node)
+    end.
+
+%% Tells whether this is a transient queue that any connection may use.
+is_shared(Queue) -> rmqcluster_janitor:is_temporary(Queue) andalso amqqueue:get_exclusive_owner(Queue) =:= none.
 
 %% Returns the member's classic queues that still have a record. Rounds 1, 2, 4 and so on, and then every 32nd, scan all
 %% queues, since the metadata here may lag behind what the member declared last. The other rounds look up only those
@@ -93,25 +120,45 @@ noting(Queues, #{replaceable := Names, unreported := Count} = Absence) ->
     Absence#{replaceable := maps:merge(Names, names(Queues)), frees_until := now_ms() + late_rejections_ms(),
         unreported := max(Count, length(lists:filter(fun rmqcluster_janitor:is_temporary/1, Queues)))}.
 
-%% Notes for the history how many queues were removed. It counts those that are gone, and not the replies: a deletion
-%% can take effect although its reply is lost with the leader of the metadata store.
-report(#{node := Node, unreported := Count} = Absence) ->
+%% Notes for the history how many queues were removed or kept. It counts those that are gone, and not the replies: a
+%% deletion can take effect although its reply is lost with the leader of the metadata store.
+report(KeptCount, #{node := Node, unreported := Unreported, has_kept := HasKept} = Absence) ->
+    Count = Unreported - KeptCount,
     Count > 0 andalso rmqcluster_janitor:note(cleanup, "saw ~b of the temporary queues of ~ts removed", [Count, Node]),
-    Absence#{unreported := 0}.
+    Text = "keeps ~b of the transient queues of ~ts, until that member returns or a client needs them",
+    KeptCount > 0 andalso not HasKept andalso rmqcluster_janitor:note(cleanup, Text, [KeptCount, Node]),
+    Absence#{unreported := KeptCount, has_kept := HasKept orelse KeptCount > 0}.
 
 free_clients(Names, #{since := Since}) -> attempt(fun() -> rmqcluster_janitor_clients:free(Names, Since) end, ok).
 
 classic_queues(Node) ->
     [Queue || Queue <- rmqcluster_janitor:select_queues(Node, '$_'), amqqueue:get_type(Queue) =:= rabbit_classic_queue].
 
-%% Returns the queues that may be removed now. Their member has to be lost: they are known to be dead, its broker has
-%% exited, or it is unreachable and the setting allows that. The queues were listed before this check, so none belongs
-%% to a later boot.
-removable(Queues, #{node := Node, dead := Dead}) ->
-    IsLost = pids(Queues) -- Dead =:= []
-        orelse (rmqcluster_janitor:removes_unreachable() andalso is_unreachable(Node))
-        orelse has_exited(Node),
-    [Queue || IsLost, Queue <- rmqcluster_janitor:looked_after(Queues)].
+%% Returns {Due, Kept}: the queues to remove now, and those that stay only because no client needs them. All are due if
+%% they are known to be dead, or their broker has exited. The queues were listed before this check, so none belongs to a
+%% later boot.
+sort_out([], _) -> {[], []};
+sort_out(Queues, #{node := Node, dead := Dead}) ->
+    Removable = [Queue || rmqcluster_janitor:removes_queues(), Queue <- rmqcluster_janitor:looked_after(Queues)],
+    case Removable =:= [] orelse pids(Queues) -- Dead =:= [] of
+        true -> {Removable, []};
+        false ->
+            {Due, _} = Sorted = if_unreachable(Removable, Node),
+            case Due =:= [] andalso has_exited(Node) of  % asked last, since a silent host makes it wait
+                true -> {Removable, []};
+                false -> Sorted
+            end
+    end.
+
+%% Returns {Due, Kept} if the member is unreachable and the setting lets that count, and otherwise two empty lists.
+%% It may return with the messages in its queues, so each stays until it is needed. An exclusive queue cannot: RabbitMQ
+%% refuses its name to another connection at once, and does not wait for the removal.
+if_unreachable(Queues, Node) ->
+    IsDue = fun(Queue) -> not is_shared(Queue) orelse rmqcluster_janitor_demand:is_needed(Queue) end,
+    case rmqcluster_janitor:removes_unreachable() andalso is_unreachable(Node) of
+        true -> lists:partition(IsDue, Queues);
+        false -> {[], []}
+    end.
 
 %% Tries to connect to the member, and tells whether it is unreachable. A majority has to say so, or a member that was
 %% itself cut off would remove the queues of all others.
