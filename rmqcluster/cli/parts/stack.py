@@ -9,11 +9,11 @@ import click
 
 from rmqcluster.cli.forwarding import has_terminal
 from rmqcluster.cli.parts.facts import POSTGRES, RABBITMQ, REDIS, is_tool_call, show_postgres, show_redis
-from rmqcluster.cli.swarm.addresses import published_ports
 from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.deploy.swarm.deploy import report
 from rmqcluster.deploy.swarm.deploy.inside import MEMBER_SHELL, Inside, broker_tool, postgres_tool, redis_cli
+from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, ROLE_LABEL, EngineUnavailable
 from rmqcluster.deploy.swarm.project.ports import CONSOLE_PORTS
 from rmqcluster.errors import BrokerUnavailable
@@ -74,7 +74,7 @@ def addresses(target: StackTarget) -> tuple[list[str], list[str]]:
         notes += [*pages, f"any user, password RMQCLUSTER_HTTP_TOKEN in {secrets_location}"]
     else:
         notes.append("the status page is on the hosts' ports with PUBLISH=1")
-    return report.consoles(engine, target.stack), [*notes, *published_ports(engine, target.stack)]
+    return report.consoles(engine, target.stack), [*notes, *_published_ports(engine, target.stack)]
 
 
 def has_closed_consoles(target: StackTarget) -> bool:
@@ -82,3 +82,10 @@ def has_closed_consoles(target: StackTarget) -> bool:
     services = target.inside.engine.services(target.stack).values()
     members = [service for service in services if service.labels.get(ROLE_LABEL) == BROKER_ROLE]
     return bool(members) and not any(port in member.ports for member in members for port in CONSOLE_PORTS)
+
+
+def _published_ports(engine: Engine, stack: str) -> list[str]:
+    """Return a line for each protocol that the members' plugins or the proxies publish."""
+    proxied = report.published_by_proxy(engine, stack)
+    lines = [f"{name.upper()} through the proxies:  {'  '.join(addresses)}" for name, addresses in proxied.items()]
+    return [*report.protocols(engine, stack), *lines]

@@ -46,13 +46,6 @@ def from_outside(engine: Engine, project: Project) -> ClientAccess:
     return ClientAccess([_url(project, address) for address in addresses], trust_file)
 
 
-def published_ports(engine: Engine, stack: str) -> list[str]:
-    """Return a line for each protocol that the members' plugins or the proxies publish, for `ui`."""
-    proxied = report.published_by_proxy(engine, stack)
-    lines = [f"{name.upper()} through the proxies:  {'  '.join(addresses)}" for name, addresses in proxied.items()]
-    return [*report.protocols(engine, stack), *lines]
-
-
 def _for_service(project: Project, trust_file: Path | None) -> str:
     """Return the options for a Swarm service. It may run on any host, so it gets the CAs as a config.
 
