@@ -14,7 +14,7 @@ from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.deploy import reclaim, replaced_secrets, rotation, up
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.engine.containers import COOKIE_KEY
-from rmqcluster.deploy.swarm.facts import BROKERS, MEMBERS
+from rmqcluster.deploy.swarm.facts import MEMBERS
 from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
@@ -51,12 +51,7 @@ def require_volumes(engine: Engine, project: Project, dotenv: Path) -> None:
         return
     cookies = [Secret(state.variables[COOKIE]) for state in _states(project, dotenv)]
     image = up.broker_image(project, engine)
-    volumes = (
-        volume
-        for node in reclaim.nearest_first(engine)
-        for member in BROKERS
-        if (volume := reclaim.read_volume(engine, project.stack, image, node, member, f"{project.stack}_{member}_data"))
-    )
+    volumes = reclaim.usual_volumes(engine, project.stack, image, reclaim.nearest_first(engine))
     if places := reclaim.foreign_places(cookies, volumes):
         raise ConfigurationError(
             f"the data of stack {project.stack} was deployed from another directory: {COOKIE} in {dotenv} is not the "

@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import chain
 
 from rmqcluster.base.commands import RECLAIM, UP, Command, Here, shell_word
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
@@ -26,7 +27,7 @@ from rmqcluster.deploy.swarm.deploy.inside import POSTGRES
 from rmqcluster.deploy.swarm.deploy.up import Prepared
 from rmqcluster.deploy.swarm.engine import containers, volume_files
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Node
+from rmqcluster.deploy.swarm.facts import BROKERS, MEMBERS, EngineUnavailable, Node
 from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.errors import CommandFailed, ConfigurationError
@@ -64,7 +65,15 @@ def member_volumes(engine: Engine, prepared: Prepared) -> Iterator[MemberVolume]
             volume = image_facts.member_volume(stack, prepared.stack, member)
             if volume is None or not preflight.fulfils(node, constraints):
                 continue
-            if found := read_volume(engine, stack, service["image"], node, member, volume):
+            if found := _read_volume(engine, stack, service["image"], node, member, volume):
+                yield found
+
+
+def usual_volumes(engine: Engine, stack: str, image: str, nodes: Iterable[Node]) -> Iterator[MemberVolume]:
+    """Yield what `member_volumes` does, for the shipped files' volumes on these hosts, whatever the placements are."""
+    for node in nodes:
+        for member in BROKERS:
+            if found := _read_volume(engine, stack, image, node, member, f"{stack}_{member}_data"):
                 yield found
 
 
@@ -74,7 +83,7 @@ def nearest_first(engine: Engine) -> list[Node]:
     return sorted(engine.nodes(), key=lambda node: node.id != own_node)
 
 
-def read_volume(engine: Engine, stack: str, image: str, node: Node, member: str, volume: str) -> MemberVolume | None:
+def _read_volume(engine: Engine, stack: str, image: str, node: Node, member: str, volume: str) -> MemberVolume | None:
     """Read a member's volume on one host, by a job in `image`. Return None if it is missing or has no cookie."""
     place = f"{volume} on {node.name}"
     read = partial(volume_files.read, engine, stack, image, node, volume)
@@ -96,7 +105,10 @@ def refusal(engine: Engine, prepared: Prepared, deployed: Collection[str]) -> st
     project = prepared.project
     if any(name in deployed for name in MEMBERS) or COOKIE not in project.secret_variables().values():
         return None
-    return mismatch(project.stack, Secret(project.variables[COOKIE]), member_volumes(engine, prepared))
+    # Another directory may have placed its members otherwise. Searching every host would slow down each first `up`.
+    image = prepared.stack["services"][MEMBERS[0]]["image"]
+    here = usual_volumes(engine, project.stack, image, nearest_first(engine)[:1])
+    return mismatch(project.stack, Secret(project.variables[COOKIE]), chain(member_volumes(engine, prepared), here))
 
 
 def mismatch(stack: str, cookie: Secret, volumes: Iterable[MemberVolume]) -> str | None:

@@ -323,7 +323,7 @@ class Engine:
         with docker_errors():
             specs = [service["Spec"] for service in self.api.services()]
             container_tasks = self.api.tasks(filters={"runtime": "attachment"})
-        local_containers = {}
+        local_containers: Mapping[str, Any] = {}
         with suppress(Missing), docker_errors():  # it may have gone since it was listed
             local_containers = self.api.inspect_network(network).get("Containers") or {}
         guests = [

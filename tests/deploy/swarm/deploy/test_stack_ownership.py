@@ -163,6 +163,15 @@ def test_the_volumes_of_another_cluster_are_not_started(stack, typed, monkeypatc
     assert "STACK and NETWORK" in output
 
 
+def test_volumes_on_this_host_count_wherever_the_members_would_run(stack, typed, monkeypatch):
+    stack.hosts += (node("worker", is_manager=False),)
+    elsewhere = {f"RABBITMQ{number}_PLACEMENT": "node.hostname == worker" for number in (1, 2, 3)}
+    environment.set_values(ENV, OTHER_SECRETS | elsewhere)
+    take_down(stack, monkeypatch)
+
+    assert (typed("up --yes")[0], stack.changes) == (1, [])
+
+
 @pytest.mark.parametrize("line", [CLEAN, "swarm clean --stack fog"])
 def test_the_volumes_of_another_cluster_are_removed_only_by_name(stack, typed, monkeypatch, line):
     stack.hosts += (node("worker", is_manager=False),)  # this directory would place no member there
