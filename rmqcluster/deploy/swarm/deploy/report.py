@@ -14,6 +14,7 @@ from rmqcluster.deploy.swarm.deploy.exits import exit_lines
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.engine.service_progress import on_ready_hosts
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, PROXY, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
+from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.deploy.swarm.project.ports import CONSOLE_PORTS
 from rmqcluster.deploy.swarm.project.protocol_wiring import HOST_PORTS
 from rmqcluster.deploy.swarm.project.proxy_wiring import LISTENER_LABEL
@@ -54,7 +55,25 @@ def services_text(engine: Engine, stack: str) -> str:
         for node in nodes
         if node.is_up and not node.takes_tasks
     ]
-    return "\n".join([*lines, *exits])
+    return "\n".join([*lines, *_about_lost_hosts(services, nodes), *exits])
+
+
+def _about_lost_hosts(services: Mapping[str, Service], nodes: Sequence[Node]) -> list[str]:
+    """Return a line on how to place the services of `up` again for which no host that is up fulfils the placement."""
+    stranded = [
+        name
+        for name, service in services.items()
+        if service.replicas
+        and service.labels.keys() >= {ROLE_LABEL, RENDERED_LABEL}
+        and not any(node.is_up and preflight.fulfils(node, service.constraints) for node in nodes)
+    ]
+    if not stranded:
+        return []
+    advice = (
+        f"no host is up for {', '.join(sorted(stranded))}. If the old one is gone for good (docs/dead-host.md), set "
+        f"{preflight.placement_variables(stranded)} in .env to node.hostname == NEW, then type:  {UP}"
+    )
+    return [advice]
 
 
 def schedulers_and_workers(engine: Engine, stack: str) -> list[str]:

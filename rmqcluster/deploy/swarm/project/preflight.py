@@ -44,20 +44,31 @@ def placements(
     """
     missing: dict[str, Prerequisite] = {}
     free_managers = [node.name for node in nodes if node.is_manager and node.is_ready and not node.labels]
-    for service in filter(_needs_a_host, services.values()):
-        constraints = _constraints(service)
+    placed = {name: _constraints(service) for name, service in services.items() if _needs_a_host(service)}
+    for constraints in placed.values():
         placement = " and ".join(constraints)
+        variables = placement_variables(name for name in placed if placed[name] == constraints and role(services[name]))
         matching_nodes = [node for node in nodes if fulfils(node, constraints)]
         if placement in missing or any(node.is_ready for node in matching_nodes):
             continue
         if matching_nodes:
-            missing[placement] = _not_ready(matching_nodes[0], placement)
+            missing[placement] = _not_ready(matching_nodes[0], placement, variables)
         elif len(nodes) == 1 and not single_host and _OUR_LABEL.search(placement):
             problem = "this Swarm has one host, and the stack is meant for several"
             return [Prerequisite(problem, str(Command("up", "SINGLE_HOST=1")))]
         else:
-            missing[placement] = Prerequisite(f"no node with {placement}", _fix(constraints, free_managers))
+            missing[placement] = Prerequisite(f"no node with {placement}", _fix(constraints, free_managers, variables))
     return list(missing.values())
+
+
+def placement_variables(services: Iterable[str]) -> str:
+    """Name the lines of `.env` that place these services of the shipped files. The result is "" for no service.
+
+    The proxy's line is PROXY_PLACEMENT, although its service is called `rabbitmq-proxy`.
+    """
+    return ", ".join(
+        f"{name.removeprefix('rabbitmq-').upper().replace('-', '_')}_PLACEMENT" for name in sorted(services)
+    )
 
 
 def _constraints(service: Mapping[str, Any]) -> list[str]:
@@ -205,12 +216,13 @@ def _short(host: str) -> str:
     return host if parse.is_ip_address(host) else host.lower().partition(".")[0]
 
 
-def _not_ready(node: Node, placement: str) -> Prerequisite:
-    """Report that the node which fulfils a placement is down, or takes no tasks."""
+def _not_ready(node: Node, placement: str, variables: str) -> Prerequisite:
+    """Report that the node which fulfils a placement is down, or takes no tasks. `variables` set that placement."""
     problem = f"{node.name} ({placement}) is not ready"
     if node.is_up:
         return Prerequisite(f"{problem}: it takes no tasks", f"docker node update --availability active {node.name}")
-    return Prerequisite(f"{problem}: it is {node.state}", "docker node ls  (start that host)")
+    if_gone = f". If it is gone for good, name another in .env as {variables}: docs/dead-host.md" if variables else ""
+    return Prerequisite(f"{problem}: it is {node.state}", f"docker node ls  (start that host{if_gone})")
 
 
 def fulfils(node: Node, constraints: Iterable[str]) -> bool:
@@ -235,17 +247,18 @@ def fulfils(node: Node, constraints: Iterable[str]) -> bool:
     return True
 
 
-def _fix(constraints: Sequence[str], free_managers: list[str]) -> str:
+def _fix(constraints: Sequence[str], free_managers: list[str], variables: str) -> str:
     """Return the command that gives a host the first label that the constraints ask for.
 
     It suggests a manager without labels if there is one, and removes that from the list so that each is suggested once.
+    If they ask for no label, it names the `variables` that set them.
     """
     for constraint in constraints:
         match = _CONSTRAINT.match(constraint)
         if match is not None and match["key"].startswith(_LABEL) and match["how"] == "==":
             label = f"{match['key'].removeprefix(_LABEL)}={match['value']}"
             return f"docker node update --label-add {label} {free_managers.pop(0) if free_managers else 'HOST'}"
-    return "docker node ls  (and fix the placement in .env)"
+    return f"docker node ls  (and fix {variables or 'the placement'} in .env)"
 
 
 def secrets(names: Sequence[str]) -> list[Prerequisite]:
