@@ -30,15 +30,15 @@ release_on_a_stack = pytest.mark.parametrize(
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
     "change changed_by_hand clients cluster_id do epoch lacking link_faults master members next operation paused "
-    "proxies reasons redis set_aside single_copies size tasks unchecked verdict warnings warnings_omitted"
+    "progress proxies reasons redis set_aside single_copies size tasks unchecked verdict warnings warnings_omitted"
 )
 # The keys of the JSON object, or of each row of a list.
 READING = {
     "status": STATUS_KEYS,
     "wait --whole": STATUS_KEYS,
     "health": "clients postgres proxies rabbitmq reasons redis tasks verdict warnings",
-    "queues": "auto_delete consumers durable growth_per_second leader mirrors name on_purpose online problem ready "
-    "replicas ring_buffer type unacknowledged vhost warnings warnings_complete",
+    "queues": "auto_delete consumers durable growth_per_second held_dead_letters leader mirrors name on_purpose "
+    "online problem ready replicas ring_buffer type unacknowledged vhost warnings warnings_complete",
     "history": "actor at code epoch id kind operation rule text values",
     "explain": "do members monitor next now operation paused redis rules",
     "doctor": "about found level mend",
@@ -46,7 +46,7 @@ READING = {
     f"convert {QUEUE} --plan": "caveats grants make_default operator_policies pause_seconds pinned_defaults policies "
     "queues refusals stays_classic",
 }
-ROLLOUT_KEYS = "afterwards definitions differences effects refusals steps target warnings"
+ROLLOUT_KEYS = "afterwards definitions differences effects not_compared refusals steps target transient warnings"
 REMOVAL_KEYS = "deployed done removes_data target"
 # The keys of the plan, and what plain hosts are told to do instead.
 LIFECYCLE = {
