@@ -4,7 +4,6 @@ import contextlib
 import os
 import shlex
 import shutil
-import socket
 import ssl
 import sysconfig
 from pathlib import Path
@@ -56,10 +55,8 @@ def test_the_printed_lines_work_and_short_lived_certificates_are_extended(images
 
         assert sorted(restarted(output)) == ["rabbitmq1", "rabbitmq2", "rabbitmq3"]
         for port in (5671, 5670, 5669):
-            with socket.create_connection((host.address, port), 20) as plain:
-                context = ssl.create_default_context(cafile=old_ca)
-                served = context.wrap_socket(plain, server_hostname=host.address).getpeercert(binary_form=True)
-            assert not contents.ends_too_soon(ssl.DER_cert_to_PEM_cert(served or b"").encode())
+            served = ssl.get_server_certificate((host.address, port), ca_certs=str(old_ca), timeout=20)
+            assert not contents.ends_too_soon(served.encode())
         setup = f"export DOCKER_HOST={host.environment()['DOCKER_HOST']}"
         printed_lines.assert_clients_work(closing(output), tmp_path, setup=setup)
 
