@@ -22,6 +22,7 @@ x-member: &member
     RMQCLUSTER_TRANSIENT_QUEUES: "true"
     RMQCLUSTER_MQTT_QUORUM_SESSIONS: "true"
     RMQCLUSTER_COPY_RESULTS: "false"
+    RMQCLUSTER_REPLICAS_MAX: "7"
     RMQCLUSTER_HOST_ID: "{{.Node.Hostname}}:{{.Node.ID}}"
     RMQCLUSTER_SETUP: stack
   secrets: [mq_cookie, mq_redis_pass, mq_admin_pass, mq_app1_pass]
