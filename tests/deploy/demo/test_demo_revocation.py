@@ -62,3 +62,9 @@ def test_access_ends_and_the_vhost_goes_once_it_is_empty():
         assert_locked_out(demo, opened, "canary-second")
         assert demo.json(*UP, "--plan")["differences"] == []
         wait_until(lambda: "leftover" not in demo.run("--demo", "status"), PATIENCE_SECONDS, "no leftover is named")
+
+
+def test_a_client_that_rereads_its_password_loses_nothing_in_a_rotation():
+    with typed_demo(3, "4.2") as demo, counted(demo.servers()):
+        demo.run("--demo", "rotate", "accounts")
+        assert demo.json(*UP, "--plan")["steps"] == []
