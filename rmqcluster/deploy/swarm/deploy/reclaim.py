@@ -137,7 +137,7 @@ def foreign_places(cookies: Collection[Secret], volumes: Iterable[MemberVolume])
     for volume in volumes:
         if any(cookie in volume.cookies for cookie in cookies):
             return []
-        if volume.cookies:
+        if volume.cookies and volume.place not in places:
             places.append(volume.place)
     return places
 

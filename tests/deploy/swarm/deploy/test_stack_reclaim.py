@@ -18,7 +18,10 @@ def test_new_stacks_and_unfinished_rotations_start(contents):
 
 @pytest.mark.parametrize("contents", [["o"], ["", "o", "x"]])
 def test_volumes_of_another_env_file_are_refused(contents):
-    assert "up --reclaim-volumes" in mismatch("fog", Secret("n"), volumes(contents))
+    refusal = mismatch("fog", Secret("n"), volumes(contents))
+
+    assert "up --reclaim-volumes" in refusal
+    assert refusal.count("a volume") == 1
 
 
 @pytest.mark.parametrize("contents", [["o"], ["x", "o", "o"], ["", "o", "oon"]])
