@@ -37,7 +37,6 @@ def test_the_printed_lines_work_and_short_lived_certificates_are_extended(tmp_pa
         assert "give them the new" in output
         assert old_ca.read_bytes() != (shop.directory / "tls/ca.pem").read_bytes()
         assert "certificates valid 36" in shop.type("status")
-        assert "https://" in shop.type("ui")
         assert_clients_work(closing(output), shop.directory, resolving_the_hosts(shop, tmp_path / "hosts"))
 
 

@@ -9,7 +9,7 @@ from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.text import Say
 from rmqcluster.broker.node.unclean_stop import killed_in_words
-from rmqcluster.cli import connecting, rollout
+from rmqcluster.cli import rollout
 from rmqcluster.cli.hosts import clients
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, confirm
@@ -203,5 +203,5 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
             with waiting_for("the members", say) as progress:
                 change.await_health(progress, "the change is applied")
     say(f"{target.name} is up. See: {STATUS}")
-    say("\n".join(["", connecting.ui_notice(), *clients.access(fleet.project).paragraphs()]))
+    say("\n".join(["", *clients.access(fleet.project).paragraphs()]))
     return rollout.report_drift(plan, options)
