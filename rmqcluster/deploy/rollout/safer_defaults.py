@@ -31,5 +31,6 @@ def _safer_settings(size: int, is_on_hosts: bool) -> Iterator[tuple[str, str, st
         yield "RMQCLUSTER_REPLICAS_MAX", "7", "queues survive two lost disks. Each member needs room for all queues"
     if is_on_hosts:
         yield "RMQCLUSTER_HTTP_LOGIN", "true", "the status page and the metrics need a login, also from Prometheus"
+        yield "RMQCLUSTER_HTTP_LOGIN_PORT", "15681", "serves the status page with TLS too, which protects that login"
     else:
         yield "RMQCLUSTER_COPY_RESULTS", "false", "no copies of results in results.*, which then drop nothing when full"

@@ -76,7 +76,7 @@ class Upkeep:
             self._run_schedules()
             self._connection.execute(PUT_AHEAD)  # moves tasks up the line if a running task waits for them
             self._requeue(publisher)
-            self._remove_old()
+            self._remove_old(datetime.now(UTC))
 
     def note_refusals(self, refused: Counter[tuple[str, str]]) -> None:
         """Move the counts of refused messages, by account and reason, to the audit trail, at most every few seconds."""
@@ -216,7 +216,7 @@ class Upkeep:
         except (OperationRefused, WrongArgument) as error:  # that key is taken, or the definition was just deleted
             log.warning("a scheduled run is left out: %s", error)
 
-    def _remove_old(self) -> None:
+    def _remove_old(self, host_date: datetime) -> None:
         """Delete some of the rows that are too old to keep.
 
         Finished tasks with all that belongs to them, the audit trail and dead letters are kept for the retention
@@ -236,8 +236,8 @@ class Upkeep:
             days = self._retention_days if column != "seen_at" else 1
             self._connection.execute(
                 f"delete from {table} where {key} = any(array(select {key} from {table}"  # noqa: S608 - made of constants
-                f" where {column} < least(now(), to_timestamp(%s)) - %s * interval '1 day'"
+                f" where {column} < least(now(), %s) - %s * interval '1 day'"
                 f" limit {REMOVED_AT_ONCE} for update skip locked))",
-                (time.time(), days),
+                (host_date, days),
             )
         self._connection.execute(unique_keys.REMOVE_OLD, (self._retention_days, REMOVED_AT_ONCE))

@@ -21,4 +21,8 @@ def test_any_decision_ends_an_offer(tls, vhosts):
 
 
 def test_some_offers_depend_on_the_cluster():
-    assert offered({}, 5, is_on_hosts=True)[2:] == ["RMQCLUSTER_REPLICAS_MAX=7", "RMQCLUSTER_HTTP_LOGIN=true"]
+    assert offered({}, 5, is_on_hosts=True)[2:] == [
+        "RMQCLUSTER_REPLICAS_MAX=7",
+        "RMQCLUSTER_HTTP_LOGIN=true",
+        "RMQCLUSTER_HTTP_LOGIN_PORT=15681",
+    ]
