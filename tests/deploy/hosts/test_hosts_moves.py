@@ -39,7 +39,10 @@ def test_the_member_and_its_redis_move_and_the_old_host_is_cleared(moving):
     change.platform.commit()
     change.platform.deploy([REDIS])
     moving.fleet.refresh()
-    assert change.platform.observe().seat("mq1").differences == ("moves from mq1 to mq4, with all its data",)
+    assert change.platform.observe().seat("mq1").differences == (
+        "moves from mq1 to mq4, with all its data",
+        "member.pem: changed",  # It has to name the new host.
+    )
 
     change.platform.copy_ahead("mq1", print)
     assert running(moving) == ["mq1", "mq2", "mq3"]

@@ -119,7 +119,10 @@ def test_redis_accepts_the_old_password_until_the_last_member_is_back(site):
     assert old not in redis_conf(site)
 
 
-def test_tls_takes_two_changes_in_each_direction(site):
+def test_tls_takes_two_changes_in_each_direction(fresh):
+    site = fresh
+    site.set(TLS="0")
+    site.roll_out()
     stages = []
     for setting in "1100":
         site.set(TLS=setting)
