@@ -39,10 +39,7 @@ def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
     copies = picture.single_copies
     if copies is None:
         return
-    # `notices.py` reports the members whose RabbitMQ is too new for it.
-    lacking = [member for member in copies.without_type_choice if not turned_off(picture.versions.get(member))]
-    if lacking and picture.change is None and not picture.is_adopting:
-        yield _no_type_choice(lacking)
+    yield from type_choice_notes(picture)
     if not copies.queues:
         return
     is_alone = picture.total == 1
@@ -56,14 +53,19 @@ def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
             yield Note("", do=ADD_REPLICAS, harmless=True)
 
 
-def _no_type_choice(members: list[str]) -> Note:
-    """Warn that these members make every durable queue a quorum queue, whatever its client expects."""
+def type_choice_notes(picture: Picture) -> Iterator[Note]:
+    """Warn of members that make every durable queue a quorum queue, whatever its client expects."""
+    lacking = picture.single_copies.without_type_choice if picture.single_copies else ()
+    # `notices.py` reports the members whose RabbitMQ is too new for it.
+    members = [member for member in lacking if not turned_off(picture.versions.get(member))]
+    if not members or picture.change is not None or picture.is_adopting:
+        return
     reason = (
         f"WARN rmqcluster does not choose the types of queues on {', '.join(members)}: where quorum is the default, "
         "a priority queue gets 406, and a queue with x-expires can be deleted with its messages"
     )
     advice = f"restart {', then '.join(members)}: that needs RabbitMQ 3.13 or newer, and logs why if it fails"
-    return Note(in_full(reason), do=advice, harmless=True, essential=True, is_warning=True)
+    yield Note(in_full(reason), do=advice, harmless=True, essential=True, is_warning=True)
 
 
 def _no_room(count: int) -> Note:

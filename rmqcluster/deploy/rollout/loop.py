@@ -36,6 +36,7 @@ from rmqcluster.deploy.rollout.moves import (
 )
 from rmqcluster.deploy.rollout.questions import Observer, restart_intent
 from rmqcluster.deploy.rollout.results import document, last_words, refusal_code
+from rmqcluster.deploy.rollout.survey import Survey
 from rmqcluster.deploy.rollout.text import definitions_text
 from rmqcluster.errors import ExitCode, NotRunning, OperationRefused, PlatformUnavailable, RmqclusterError
 
@@ -186,13 +187,16 @@ class Rollout:
             if last_move is None and observed.definitions and observed.definitions.failure:
                 return self._observer.compare_again(observed)
             self._is_finished = last_move is None
-            if self._is_finished and observed.survey.doubt:
-                self._tell(f"{observed.survey.doubt} See: {STATUS}")
-            if self._is_finished and observed.survey.full_queues:
-                self._tell(f"{observed.survey.full_queues}. See: {STATUS}")
+            if self._is_finished:
+                self._tell_caveats(observed.survey)
             return self._make(last_move) if last_move else ""
         except PlatformUnavailable as error:  # Swarm's managers may be electing; the deadline still applies
             return str(error)
+
+    def _tell_caveats(self, survey: Survey) -> None:
+        """Print what clients may notice although the cluster counts as healthy."""
+        for caveat in filter(None, (survey.doubt, survey.full_queues, survey.no_type_choice)):
+            self._tell(f"{caveat.removesuffix('.')}. See: {STATUS}")
 
     def _last_move(self, observed: Observed) -> NextMove | None:
         """Return the next move when no step is left. Trouble that this run has not caused gets only a short wait."""

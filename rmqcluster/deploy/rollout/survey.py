@@ -21,7 +21,7 @@ from rmqcluster.cluster.status.format import in_full
 from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.model import MemberStatus, Sources, Status
 from rmqcluster.cluster.status.picture import Picture, picture_of
-from rmqcluster.cluster.status.single_copies import largest_in_words
+from rmqcluster.cluster.status.single_copies import largest_in_words, type_choice_notes
 from rmqcluster.cluster.status.summary import NOT_CAUGHT_UP, summarise
 from rmqcluster.cluster.store.fields import Malformed, login_checks, progress_list
 
@@ -65,6 +65,7 @@ class Survey:
     progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
     full_queues: str = ""  # names the queues that refuse publishers at their limit
     takes_applications: bool | None = False  # like `takes_definitions`, for the applications' accounts
+    no_type_choice: str = ""  # warns of the members that do not choose the types of queues
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -110,6 +111,7 @@ def survey_of(sources: Sources) -> Survey:
         is_refused_by_redis=sources.store_refuses,
         progress=status.progress,
         full_queues=next((in_full(note.what) for note in notes if note.kind is NoteKind.FULL), ""),
+        no_type_choice=next((note.reason for note in type_choice_notes(picture)), ""),
     )
 
 
@@ -234,6 +236,7 @@ def from_json(document: Mapping[str, Any]) -> Survey:
         "alarm_withholds_replicas",
         "is_refused_by_redis",
         "full_queues",
+        "no_type_choice",
     )
     optional_values = {name: document[name] for name in optional_names if name in document}
     optional_values["progress"] = progress_in(document)

@@ -104,11 +104,13 @@ def test_queues_that_had_no_room_in_memory_are_a_warning_until_they_are_converte
 
 def test_a_member_that_cannot_choose_types_is_a_warning():
     copies = count(QueueReport((), ALL, ALL, without_type_choice=frozenset({C})))
-    found = status(store({A: said(A, single_copies=copies), B: said(B), C: said(C)}))
+    announced = store({A: said(A, single_copies=copies), B: said(B), C: said(C)})
+    found = status(announced)
     ((warning, advice),) = found.warning_notes
     assert found.verdict == Verdict.HEALTHY
     assert f"does not choose the types of queues on {C}" in warning
     assert advice.startswith(f"restart {C}")
+    assert survey_of(Sources(policy=Policy(), store=announced)).no_type_choice == warning
 
 
 def test_marked_queues_leave_nothing_to_do():

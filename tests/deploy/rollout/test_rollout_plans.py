@@ -379,3 +379,14 @@ def test_many_differences_are_cut():
 )
 def test_what_changed_in_a_file(name, before, after, expected):
     assert file_differences(name, before, after) == [f"{name}: {line}" for line in expected]
+
+
+def test_the_end_of_a_rollout_names_members_that_choose_no_queue_types():
+    class Lacking(World):
+        def _survey(self):
+            return replace(super()._survey(), no_type_choice="WARN m2 chooses no types")
+
+    world = Lacking()
+    world.up()
+
+    assert world.said[-1].startswith("  WARN m2 chooses no types. See: ")
