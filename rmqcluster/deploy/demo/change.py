@@ -178,8 +178,11 @@ def with_consent(plan: RolloutPlan, demo: DemoState, wanted: WantedDemo) -> Roll
     """
     if _target(wanted) <= (versions.series(rabbitmq.of_demo(demo).version) or (0, 0)):
         return plan
+    # `plan.transient` still asks about a discard whose mark is replaced.
     steps = (
-        replace(step, consent=step.consent or Consent.IRREVERSIBLE) if NUMBERS.keys() & step.names else step
+        replace(step, consent=Consent.IRREVERSIBLE)
+        if NUMBERS.keys() & step.names and step.consent in (None, Consent.DISCARD)
+        else step
         for step in plan.steps
     )
     return replace(plan, steps=tuple(steps))

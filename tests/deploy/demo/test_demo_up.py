@@ -28,9 +28,11 @@ FEATURES = {"enabled": sorted(FLAGS["4.1"]), "pending": [], "deprecated": []}
 @pytest.fixture
 def demo(rig, monkeypatch):  # noqa: F811
     """`notes` are the options of each survey."""
-    rig.notes = []
+    rig.notes, rig.transient = [], []
 
     def survey(arguments):
+        if any(argument.startswith("--transient=") for argument in arguments):
+            return Completed(0, json.dumps({"transient": rig.transient}).encode())
         rig.notes.append(tuple(arguments))
         members = {f"rmq{one.number}@localhost": SurveyedMember(one.is_up, one.is_up) for one in rig.demo.nodes}
         return Completed(0, json.dumps(asdict(Survey(members, tuple(members)))).encode())
@@ -66,6 +68,14 @@ def test_an_exported_series_upgrades_the_demo_only_with_consent(demo, monkeypatc
 
     assert run(["demo", "up", "--yes"]) == 0
     assert [demo.runs_on(number)[2] for number in (1, 2, 3)] == ["4.2.5"] * 3
+
+
+def test_an_upgrade_that_drops_transient_messages_names_both_reasons(demo, monkeypatch, capsys):
+    monkeypatch.setenv("RABBITMQ", "4.2")
+    demo.transient = [{"vhost": "/", "queue": "cache", "messages": 1}]
+
+    assert run(["demo", "up"]) == 1
+    assert "needs your consent (cannot be undone; discards messages" in capsys.readouterr().err
 
 
 def test_an_upgrade_that_was_agreed_to_continues_unasked(demo):
