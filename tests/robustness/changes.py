@@ -71,7 +71,7 @@ def close_plain_ports(life: Life) -> None:
 
 def rotate(life: Life) -> None:
     old, old_certificates = checks.Secrets(life.driver.demo), checks.certificates_of(life.driver.demo)
-    with life.rolling():
+    with life.rolling(is_rotating=True):  # The new password closes the applications' connections.
         life.run("rotate", "--all", "--yes")
     old.assert_replaced(life.driver.demo)
     assert old_certificates.isdisjoint(checks.certificates_of(life.driver.demo))

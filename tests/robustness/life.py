@@ -116,7 +116,7 @@ class Life:
         return json.loads(finished.stdout)
 
     @contextmanager
-    def serving(self, restarted: Collection[str] = ()) -> Iterator[None]:
+    def serving(self, restarted: Collection[str] = (), *, is_rotating: bool = False) -> Iterator[None]:
         """The applications begin with the addresses that the cluster has now, and keep them during the block."""
         servers = self.driver.servers()
         self._servers.set(servers.listed)
@@ -130,12 +130,15 @@ class Life:
             ca=self.ca,
             ledger=self._ledger,
             publish_seconds=PUBLISH_SECONDS,
+            is_rotating=is_rotating,
         )
         with clients:
             with self.greetings.submitting(), validated(self.driver, self._traffic) as allowance:
                 allowance.restarted.update(restarted)
                 yield
-                clients.password = self._secret("application")
+                if is_rotating:
+                    clients.password = self._secret("application")
+                    clients.wait_for_traffic()
             result = clients.finish()
         result.assert_intact()
         print(f"{result.confirmed} messages of ordinary clients have arrived so far")
@@ -146,7 +149,7 @@ class Life:
         self.validated_steps += 1
 
     @contextmanager
-    def rolling(self) -> Iterator[None]:
+    def rolling(self, *, is_rotating: bool = False) -> Iterator[None]:
         """As `serving`. Each of the first three members is away at some time, and never two of them (S6)."""
         ports, stop = [port for _, port in self.addresses()[:3]], Event()
 
@@ -156,7 +159,7 @@ class Life:
                 closed.add(tuple(port for port in ports if not is_open(port)))
             return closed
 
-        with self.serving(self.driver.nodes()), ThreadPoolExecutor(1) as pool:
+        with self.serving(self.driver.nodes(), is_rotating=is_rotating), ThreadPoolExecutor(1) as pool:
             watcher = pool.submit(watch)
             try:
                 yield

@@ -48,17 +48,19 @@ class OrdinaryClients:
         ca=None,
         ledger=None,
         publish_seconds=PUBLISH_SECONDS,
+        is_rotating=False,
     ):
         """`addresses`: (host, port) pairs, or a function that gives them.
 
         `api(method, path, document)` is an administrator's, as `LivedIn.api`: with it, a shovel is set up, which needs
         the plugin. `outages`: the programs also start over while the member that holds a classic queue is down, after
         its 404 or a cancelled consumer. `ca`: with this file, they use TLS. `ledger`: that of earlier programs on the
-        same queues, whose last messages may still arrive.
+        same queues, whose last messages may still arrive. `is_rotating`: they retry a refused login, until `password`
+        is given the new value.
         """
         self.addresses = addresses if callable(addresses) else lambda: addresses
         self.vhost, self.user, self.password, self.outages = vhost, user, password, outages
-        self.publish_seconds = publish_seconds
+        self.publish_seconds, self.is_rotating = publish_seconds, is_rotating
         self.ca, self._api, self._backlog = ca, api, backlog
         self._live = [*flows, *([SHOVEL] if api else [])]
         self.flows = [*self._live, WAITING]

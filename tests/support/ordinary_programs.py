@@ -55,10 +55,13 @@ class Program:
             try:
                 getattr(self, role)(stop)
             except Exception as error:
-                if not (self.is_restart(error) or self.is_outage(error)):
+                if not (self.is_restart(error) or self.is_outage(error) or self.awaits_password(error)):
                     self.fail(f"gave up to {role}", error)
                     return
                 stop.wait(RECONNECT_SECONDS)
+
+    def awaits_password(self, error):
+        return self.clients.is_rotating and "Login was refused" in repr(error)
 
     def is_outage(self, error):
         down = re.search("home node|stopped by supervisor|due to timeout", str(error))
@@ -201,7 +204,7 @@ class AioPika(Program):
             @property
             def url(self):
                 host, port = random.choice(addresses())
-                return self.given.with_host(host).with_port(port)
+                return self.given.with_host(host).with_port(port).with_password(clients.password)
 
             @url.setter
             def url(self, given):
