@@ -1,5 +1,6 @@
 """The top-level click group, which loads the commands, and turns expected errors into messages and exit codes."""
 
+import io
 import os
 import sys
 import textwrap
@@ -145,6 +146,8 @@ def run(arguments: Sequence[str]) -> int:
 
 
 def _run(arguments: Sequence[str]) -> int:
+    if sys.stdin is None:  # A script has closed it, so no question gets an answer.
+        sys.stdin = io.TextIOWrapper(io.BytesIO(), encoding="utf-8")
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:

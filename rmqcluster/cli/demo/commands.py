@@ -71,7 +71,7 @@ _SHAPE_OPTIONS = (
         show_envvar=True,
         metavar="3.13|4.1|4.2|system|auto",
         help="Run this RabbitMQ series from conda-forge. `system` is the installed RabbitMQ, and the default for a "
-        "new demo. `auto` keeps what an existing demo has, and otherwise takes 4.2 if possible.",
+        "new demo. `auto` keeps what an existing demo has, and otherwise takes 4.3 or 4.2 if possible.",
     ),
     click.option(
         "--tls",

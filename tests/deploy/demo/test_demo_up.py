@@ -78,6 +78,14 @@ def test_an_upgrade_that_drops_transient_messages_names_both_reasons(demo, monke
     assert "needs your consent (cannot be undone; discards messages" in capsys.readouterr().err
 
 
+def test_a_closed_standard_input_is_no_consent(demo, monkeypatch, capsys):
+    monkeypatch.setenv("RABBITMQ", "4.2")
+    monkeypatch.setattr("sys.stdin", None)
+
+    assert run(["demo", "up"]) == 1
+    assert "confirm with --yes" in capsys.readouterr().err
+
+
 def test_an_upgrade_that_was_agreed_to_continues_unasked(demo):
     demo.platform(version="4.2.5").deploy(["rmq1"])
 
