@@ -1,12 +1,13 @@
 """Offers a running cluster the safer settings that a new one begins with. Pure.
 
-A line that `.env` lacks keeps its former meaning, since each of these changes something for clients. Any value, even
-the former default, is the operator's decision, and ends the offer.
+A line that `.env` lacks keeps its former meaning, since each of these changes something for clients. Any value that the
+operator has written, even the former default, is a decision, and ends the offer.
 """
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from rmqcluster.base.config import table
 from rmqcluster.deploy.rollout.model import RolloutPlan
 
 DEFAULT_REPLICAS = 3
@@ -14,10 +15,15 @@ DEFAULT_REPLICAS = 3
 
 def with_offers(plan: RolloutPlan, variables: Mapping[str, str], size: int, *, is_on_hosts: bool) -> RolloutPlan:
     """Add a line to the plan for each safer setting that `variables` do not decide."""
+    decided = {name for name, value in variables.items() if value}
+    if is_on_hosts and variables.get("TLS") == "0":
+        decided.remove("TLS")  # `init --hosts` of 0.18.2 wrote this line unasked, so a decision is spelled `off`
+    if variables.get(table.TLS.name):
+        decided.add("TLS")
     offers = [
         f"  {name}={value}: {effect}"
         for name, value, effect in _safer_settings(size, is_on_hosts)
-        if not variables.get(name)
+        if name not in decided
     ]
     heading = "A new cluster would be safer. To follow it, add these lines to .env. Any other value ends an offer."
     return replace(plan, afterwards=(*plan.afterwards, heading, *offers)) if offers else plan
@@ -25,7 +31,7 @@ def with_offers(plan: RolloutPlan, variables: Mapping[str, str], size: int, *, i
 
 def _safer_settings(size: int, is_on_hosts: bool) -> Iterator[tuple[str, str, str]]:
     """Yield the name, the value and the effect of each setting that matters for this cluster."""
-    yield "TLS", "both", "opens TLS ports beside the plain ones. Once clients use them, TLS=1 closes those"
+    yield "TLS", "both", "opens TLS ports beside the plain ones, which TLS=1 closes later. TLS=off declines"
     yield "RMQCLUSTER_QUORUM_VHOSTS", "all", "durable queues survive a lost disk. `up` asks before it converts any"
     if size > DEFAULT_REPLICAS:
         yield "RMQCLUSTER_REPLICAS_MAX", "7", "queues survive two lost disks. Each member needs room for all queues"

@@ -4,6 +4,7 @@ import pytest
 
 from rmqcluster.deploy.rollout.model import RolloutPlan
 from rmqcluster.deploy.rollout.safer_defaults import with_offers
+from rmqcluster.deploy.swarm.project.init_choices import NO_PRODUCTION
 
 
 def offered(variables, size=3, is_on_hosts=False):
@@ -26,3 +27,15 @@ def test_some_offers_depend_on_the_cluster():
         "RMQCLUSTER_HTTP_LOGIN=true",
         "RMQCLUSTER_HTTP_LOGIN_PORT=15681",
     ]
+
+
+@pytest.mark.parametrize(
+    ("variables", "is_offered"),
+    [
+        ({"TLS": "0"}, True),  # as `init --hosts` of 0.18.2 wrote it
+        (NO_PRODUCTION, False),
+        ({"RMQCLUSTER_TLS": "only"}, False),
+    ],
+)
+def test_hosts_are_offered_tls_unless_the_operator_has_decided(variables, is_offered):
+    assert ("TLS=both" in offered(variables, is_on_hosts=True)) is is_offered

@@ -9,7 +9,7 @@ from rmqcluster.deploy.swarm.project.wiring import given
 
 # What a new cluster begins with. A stack gets the same from the lines that `.env.example` sets.
 PRODUCTION = {"TLS": "1", table.QUORUM_VHOSTS.name: "all"}
-NO_PRODUCTION = {"TLS": "0", table.QUORUM_VHOSTS.name: "none"}
+NO_PRODUCTION = {"TLS": "off", table.QUORUM_VHOSTS.name: "none"}
 
 # For each setting: its parser, and the value that applies if .env does not have it.
 _MEANINGS: dict[str, tuple[parse.Parser[Any], object]] = {

@@ -76,9 +76,9 @@ def test_wrong_virtual_hosts_write_nothing(names: str) -> None:
         ("swarm init .", "1", "all"),
         ("init --hosts=mq1", "1", "all"),
         ("init --production --quorum-vhosts=shop", "1", "shop"),
-        ("init --no-production", "0", "none"),
-        ("init --no-production --hosts=mq1", "0", "none"),
-        ("init --no-production --quorum-vhosts=shop", "0", "shop"),
+        ("init --no-production", "off", "none"),
+        ("init --no-production --hosts=mq1", "off", "none"),
+        ("init --no-production --quorum-vhosts=shop", "off", "shop"),
     ],
 )
 def test_a_new_cluster_has_tls_and_quorum_queues_unless_they_are_declined(words: str, tls: str, vhosts: str) -> None:
