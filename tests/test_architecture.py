@@ -170,7 +170,7 @@ def test_no_modules_import_each_other_even_for_types() -> None:
 def test_core_is_pure() -> None:
     """Neither what decides nor anything that it imports can use a clock, a file, a network or chance."""
     deciding = {path for path in MODULES if room(path) in ("core", "rules", "status", "workload")}
-    loaded = loaded_with(deciding) - {PACKAGE / "_moved.py"}  # part of importing, which no decision calls
+    loaded = loaded_with(deciding)
 
     assert {PACKAGE / "__init__.py", PACKAGE / "errors.py"} <= loaded - deciding
     assert [impurity for path in sorted(loaded) for impurity in impurities(path)] == []

@@ -4,6 +4,8 @@ so each test shows that the record has an effect.
 
 import os
 import re
+import runpy
+from importlib.util import find_spec
 from types import SimpleNamespace
 
 import pytest
@@ -101,6 +103,20 @@ def test_its_janitor_marks_a_boot_as_ours_does(release, pattern):
 @pytest.mark.parametrize("function", ["withdraw", "write", "read", "newest", "read_here", "path"])
 def test_its_withdrawn_mandate_is_stored_and_read_as_ours_is(release, function):
     assert_same_code(release, MANDATE, rf"^{function}\(.*?\.$")
+
+
+def test_the_programs_that_it_runs_in_our_images_are_there(release, monkeypatch):
+    sources = "".join(file.read_text() for file in (release / "rmqcluster").rglob("*.py"))
+    names = re.findall(r'(?:"-m", |^MODULE = )"(rmqcluster\.[\w.]+)"', sources, re.MULTILINE)
+    old_names = {name for name in names if name.startswith(("rmqcluster.swarm.", "rmqcluster.targets."))}
+    run_module, programs = runpy.run_module, []
+    monkeypatch.setattr(runpy, "run_module", lambda name, **_: programs.append(name))
+
+    for name in old_names:
+        run_module(name, run_name="__main__")
+
+    assert len(programs) == 4
+    assert [name for name in (*names, *programs) if find_spec(name) is None] == []
 
 
 def assert_same_code(release, file, pattern):

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from rmqcluster._moved import present_name
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.django import calls
 from rmqcluster.django.framework import base, exceptions, project_time, update
@@ -26,6 +25,8 @@ _STATUSES = {
     State.SUCCEEDED: "SUCCESSFUL",
 }
 _NO_EXCEPTION = "rmqcluster.tasks.TaskFailed"  # reported for a try whose exception is not known
+# Failures that were stored by 0.18.2 or before name our exceptions as `rmqcluster.protocol.control.DoNotRetry`.
+_FORMER_PACKAGE = re.compile(r"^rmqcluster\.protocol\.")
 _TASK_QUERY = """
     select definition, state, payload, result, error, attempt, worker, submitted_at, finished_at, starts.*,
         (select coalesce(json_agg(a order by number), '[]') from attempt a where a.task = task.id) as tries
@@ -46,7 +47,7 @@ class RecordedError(base.TaskError):  # type: ignore[misc]
 
         The path was written by a worker and cannot be trusted, so nothing is imported for it.
         """
-        parts = present_name(self.exception_class_path).split(".")
+        parts = _FORMER_PACKAGE.sub("rmqcluster.tasks.protocol.", self.exception_class_path).split(".")
         # Try every split into module and class, because a class can be nested, like a model's DoesNotExist.
         for module_length in range(len(parts) - 1, 0, -1):
             owner: object = sys.modules.get(".".join(parts[:module_length]))

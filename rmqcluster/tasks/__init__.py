@@ -35,9 +35,8 @@ __all__ = [
 ]
 _CLIENTS = {"Tasks": "client", "AsyncTasks": "async_client"}  # the module of each client class
 _CLIENT_PACKAGES = ("psycopg", "psycopg_pool", "cronsim")  # the packages of the extra `tasks` that a client needs
-# The modules that define the other public names. The protocol modules are imported by the paths that they had in
-# earlier releases, because their exceptions carry those paths as `__module__`, where `inspect` looks them up.
-_DEFINING_MODULES = ("..errors", "..protocol.control", "..protocol.functions", ".errors", ".outcomes")
+# The modules that define the other public names.
+_DEFINING_MODULES = ("..errors", ".protocol.control", ".protocol.functions", ".errors", ".outcomes")
 
 if TYPE_CHECKING:
     from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument

@@ -10,7 +10,6 @@ from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.broker.conf import haproxy
 from rmqcluster.broker.conf.operator_conf import written_in
 from rmqcluster.deploy.demo import proxy, services
-from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.project import directory
 
 MQTT = {"rabbitmq_mqtt"}
@@ -45,9 +44,3 @@ def test_haproxy_accepts_it_without_a_warning(option, tmp_path):
 
 def test_the_example_is_what_the_command_prints():
     assert (assets.ROOT / "haproxy.cfg").read_text() == directory.haproxy(3)
-
-
-def test_the_released_function_for_plain_hosts_keeps_its_addresses():
-    text = directory.haproxy_outside_swarm({"a": "mq1:5000 check port 6000"}, TlsStage.OFF, "10.0.0.1")
-    assert all(part in text for part in ("bind 10.0.0.1:5672", "server a mq1:5000 ", "agent-port 6000"))
-    assert "resolvers" not in text

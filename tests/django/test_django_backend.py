@@ -17,10 +17,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.test import override_settings
 
 from rmqcluster.errors import WrongArgument
-from rmqcluster.tasks import DoNotRetry, TaskFailed, Tasks
+from rmqcluster.tasks import DoNotRetry, Postpone, TaskFailed, Tasks
 from rmqcluster.tasks.definition import NAME, of_tables
 from rmqcluster.tasks.protocol import functions, lifecycle
 from rmqcluster.tasks.protocol.control import CurrentTask
+from rmqcluster.tasks.protocol.values import UnfitValue
 from rmqcluster.tasks.storage.database import connect
 from tests.django import django_rig
 from tests.django.django_rig import (
@@ -150,7 +151,15 @@ def test_a_result_that_is_not_json_is_not_tried_again(database):
     claim(database, result := fail.enqueue("result"))
     assert work(database, result).is_final
     assert result.errors[0].exception_class is DoNotRetry
-    assert result.errors[0].exception_class_path == "rmqcluster.protocol.control.DoNotRetry"
+    assert result.errors[0].exception_class_path == "rmqcluster.tasks.protocol.control.DoNotRetry"
+
+
+@pytest.mark.parametrize(("module", "kind"), [("control", DoNotRetry), ("functions", Postpone), ("values", UnfitValue)])
+def test_a_failure_that_was_stored_with_a_former_module_has_its_class(module, kind):
+    error = import_module("rmqcluster.django.records").RecordedError(
+        exception_class_path=f"rmqcluster.protocol.{module}.{kind.__name__}", traceback=""
+    )
+    assert error.exception_class is kind
 
 
 @pytest.mark.parametrize("state", ["cancelled", "expired", "failed"])

@@ -23,7 +23,7 @@ from rmqcluster.client import (
     Refused,
     declare_queue,
 )
-from rmqcluster.client.letters import sealed
+from rmqcluster.client.letters import build_properties
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, wait_until
 
@@ -167,7 +167,7 @@ def test_a_flood_does_not_silence_the_others(instances: list[Bus]) -> None:
 def test_who_is_hostile_is_ignored(formed: Cluster, instances: list[Bus]) -> None:
     """Anything may arrive; an account that may not be on the bus is told so, and nobody speaks as another account."""
     with formed.channel(1, "app1", formed.secret("application")) as channel:
-        stranger = sealed("hello", Peer("a" * 32, "stranger"), "app1", 1)
+        stranger = build_properties("hello", Peer("a" * 32, "stranger"), "app1", 1)
         for body in (b"", b"{", b'{"capabilities": 1}', b"x" * 10_000_000):
             channel.basic_publish("system.fanout", "", body, stranger)
         with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="user_id"):

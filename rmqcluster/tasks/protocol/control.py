@@ -16,17 +16,12 @@ H = TypeVar("H", bound=Hook)
 class DoNotRetry(Exception):
     """Raise this in a task to make it fail at once, even if it has retries left."""
 
-    # This is the module's path in earlier releases. It is stored in tracebacks, and those releases look it up.
-    __module__ = "rmqcluster.protocol.control"
-
 
 class RetryIn(Exception):
     """Raise this in a task to set the delay before its next try, in place of the backoff.
 
     It uses up a retry, so the task fails if none is left.
     """
-
-    __module__ = "rmqcluster.protocol.control"
 
     def __init__(self, seconds: float | timedelta) -> None:
         seconds = seconds.total_seconds() if isinstance(seconds, timedelta) else seconds
@@ -46,8 +41,6 @@ class TimeLimitExceeded(BaseException):
 
     It is a BaseException, so `except Exception` does not catch it.
     """
-
-    __module__ = "rmqcluster.protocol.control"
 
 
 class Caught:

@@ -58,9 +58,6 @@ class Postpone(Exception):
     A task can be postponed 100 times. After that, this counts as a failed try.
     """
 
-    # This is the module's path in earlier releases. It is stored in tracebacks, and those releases look it up.
-    __module__ = "rmqcluster.protocol.functions"
-
 
 class TaskFunction(Generic[P, R]):
     """A function that `@task` has made a task.

@@ -41,14 +41,9 @@ class _Function(Protocol):
 class UnfitValue(TypeError, ValueError):
     """An argument or a result cannot be encoded or decoded, so no retry would help."""
 
-    # This is the module's path in earlier releases. It is stored in tracebacks, and those releases look it up.
-    __module__ = "rmqcluster.protocol.values"
-
 
 class UnreadableValue(UnfitValue):
     """A payload or result is too large, is nested too deeply, or is not JSON."""
-
-    __module__ = "rmqcluster.protocol.values"
 
 
 class OversizedValue(UnreadableValue, ConfigurationError):
@@ -56,8 +51,6 @@ class OversizedValue(UnreadableValue, ConfigurationError):
 
     It is also a ConfigurationError, because that is what applications catch for a payload that is too large.
     """
-
-    __module__ = "rmqcluster.protocol.values"
 
 
 def type_name(error: BaseException) -> str:

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from rmqcluster.broker.replicas.needs import NeedsReader, read_needs
+from rmqcluster.broker.replicas.needs import NeedsReader
 from rmqcluster.cluster.core.model import Purpose
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.deploy.demo.tcp_ports import free_ports
@@ -64,7 +64,7 @@ def pair():
 @pytest.fixture
 def brokers(pair):
     """Declare `QUEUE` with a message, from a client that has left again. The last test's clients are gone too."""
-    wait_until(lambda: not read_needs(pair.near.ctl.read_json).clients, PATIENCE_SECONDS, "no client is left")
+    wait_until(lambda: not NeedsReader(pair.near.ctl.read_json).read().clients, PATIENCE_SECONDS, "no client is left")
     with channel(pair.far) as declaring:
         declare(declaring, QUEUE, "classic", HERE)
         declaring.queue_bind(QUEUE, "amq.topic", QUEUE)
@@ -161,7 +161,7 @@ def test_a_sender_is_seen_although_nothing_reaches_the_queue(brokers, prepare):
     reader = NeedsReader(brokers.near.ctl.read_json)
     with ExitStack() as stack:
         send = prepare(brokers, stack)
-        assert read_needs(brokers.near.ctl.read_json).used_copies == ()
+        assert NeedsReader(brokers.near.ctl.read_json).read().used_copies == ()
         reader.read()
         with brokers.far_is_frozen():
             send()
@@ -173,7 +173,9 @@ def test_a_publisher_is_seen_after_its_connection_has_ended(brokers):
     reader.read()
     with channel(brokers.near) as publisher:
         publisher.basic_publish("", QUEUE, b"new")
-    wait_until(lambda: not read_needs(brokers.near.ctl.read_json).used_copies, PATIENCE_SECONDS, "it is detached")
+    wait_until(
+        lambda: not NeedsReader(brokers.near.ctl.read_json).read().used_copies, PATIENCE_SECONDS, "it is detached"
+    )
 
     assert reader.read().used_copies == ((brokers.far.settings.node, f"/fog {QUEUE}"),)
 
@@ -186,7 +188,7 @@ def test_a_receiver_is_seen_on_either_broker(brokers, use):
         await_use(NeedsReader(brokers.near.ctl.read_json), brokers)
     with channel(brokers.far) as receiver:
         getattr(receiver, use)(*arguments)
-        assert read_needs(brokers.far.ctl.read_json).only_copy == f"/fog {QUEUE}"
+        assert NeedsReader(brokers.far.ctl.read_json).read().only_copy == f"/fog {QUEUE}"
 
 
 def test_a_queue_is_idle_while_only_its_neighbours_work_and_tools_list_it(brokers):

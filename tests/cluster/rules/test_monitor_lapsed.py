@@ -8,7 +8,6 @@ from rmqcluster.cluster.core import actions as act
 from rmqcluster.cluster.core import renewal
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Purpose, View
 from rmqcluster.cluster.core.operations import OperationKind, OperationWatch
-from rmqcluster.cluster.rules import monitor_operations
 from rmqcluster.cluster.rules.announcement import heartbeat, held_operation
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.shared import join_is_granted
@@ -195,8 +194,3 @@ def test_a_renewal_does_not_cause_the_next_heartbeat():
 
     assert heartbeat_with(OWN_JOIN).renews == OWN_JOIN.id
     assert heartbeat_with(OWN_JOIN) == heartbeat_with(replace(OWN_JOIN, seconds=301.0, renewals=1))
-
-
-def test_the_conditions_of_retired_rules_still_work():
-    assert monitor_operations.executor_lost_its_disk(watching(c_wiped(), GROW))
-    assert not monitor_operations.executor_lost_its_disk(watching(holder(), GROW))

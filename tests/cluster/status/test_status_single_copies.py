@@ -1,10 +1,6 @@
 """Durable queues with one copy: which count, what shows them, and that no verdict changes, in no release."""
 
-import json
-import subprocess
-import sys
 from dataclasses import asdict, replace
-from pathlib import Path
 
 import pytest
 
@@ -209,40 +205,6 @@ def test_the_count_travels_whatever_the_names():
     announced = holder(*(classic(f"{number}" + "\x00😀" * 50) for number in range(2000)))
     signed = codec.sign("key", announced, None, COOKIE)
     assert codec.open_signed("key", signed, COOKIE, fields.announcement).value == announced
-
-
-OLD_READER = """
-import json, sys
-from rmqcluster.config.settings import Secret
-from rmqcluster.core.model import Lease, Policy, Record, StoreView
-from rmqcluster.rollout.survey import from_json, survey_of
-from rmqcluster.status.model import Sources
-from rmqcluster.status.summary import summarise
-from rmqcluster.store import codec, fields
-
-read = [codec.open_signed("key", raw, Secret("c"), fields.announcement).value for raw in json.load(sys.stdin)]
-said, first = {announced.node: announced for announced in read}, read[0]
-store = StoreView(
-    members=frozenset(said), master=first.node, record=Record("id-1", 1, first.node), announcements=said, epoch=14,
-    lease=Lease(first.node, first.instance, 14), heartbeats=dict.fromkeys(said, 12.0),
-)
-status = summarise(Sources(Policy(heartbeat_seconds=5, ttl_seconds=15), store))
-print(json.dumps([fields.__file__, status.verdict, status.exit_code, status.do, status.notes]))
-"""
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("release", ["444c79a", "3e90991c"])
-def test_older_releases_stay_healthy(release, tmp_path):
-    packed = subprocess.check_output(["git", "archive", release, "rmqcluster"], cwd=Path(__file__).parents[3])
-    subprocess.run(["tar", "-x"], cwd=tmp_path, input=packed, check=True)
-    signed = [codec.sign("key", announced, None, COOKIE) for announced in (holder(MAIL, SPOOL), said(B), said(C))]
-    answer = subprocess.check_output(
-        [sys.executable, "-c", OLD_READER], cwd=tmp_path, input=json.dumps(signed).encode()
-    )
-    source, *judged = json.loads(answer)
-    assert Path(source).is_relative_to(tmp_path)
-    assert judged == ["healthy", 0, [], ["1 single-replica queue: /fog spool"]]
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from rmqcluster.operate.transfer import writing
 from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
 from rmqcluster.operate.transfer.export_format import first_line, message_line
 from rmqcluster.operate.transfer.link import TransferFailed
-from rmqcluster.operate.transfer.returning import exchange_changes, exchange_for, is_return_exchange, return_exchange
+from rmqcluster.operate.transfer.returning import exchange_changes, exchange_for, return_exchange
 from tests.operate.transfer.transfer_rig import QUORUM
 from tests.support.common import wait_until
 
@@ -32,7 +32,7 @@ def message(exchange, key, body=b"", **copies):
 def test_the_default_exchange_is_kept_only_where_it_reaches_no_other_queue():
     assert exchange_for("q", message("", "q")) == exchange_for("q", message("", "q", CC=["q"])) == ""
     for other in (message("", "p"), message("", "q", CC=["q", "p"]), message("", "q", BCC=["p"]), message("x", "q")):
-        assert is_return_exchange(exchange_for("q", other))
+        assert exchange_for("q", other) == return_exchange("q", other.exchange.decode())
 
 
 def test_names_are_stable():

@@ -1,0 +1,6 @@
+"""Rolling update from 0.18.2: the name by which that release runs `deploy.swarm.volumes`."""
+
+import runpy
+
+if __name__ == "__main__":
+    runpy.run_module("rmqcluster.deploy.swarm.volumes", run_name="__main__", alter_sys=True)
