@@ -18,7 +18,6 @@ from typing import Generic, get_overloads
 
 import click
 
-from rmqcluster import _moved
 from rmqcluster.base.config.table import KNOWN_NAMES
 from rmqcluster.cli.main import cli
 from rmqcluster.cluster.status.queue_problems import Queue
@@ -38,7 +37,6 @@ ALSO_PUBLIC = (
 # In a container or a script, which may be of another release than the caller. The same holds for every program.
 IMPORTED_BY_NAME = (
     "rmqcluster.broker.version.find_scripts",
-    "rmqcluster.config.app_env",
     "rmqcluster.tasks.definition.FUNCTION",
     "rmqcluster.tasks.definition.read",
 )
@@ -83,13 +81,11 @@ def modules() -> Iterator[str]:
     for library in LIBRARIES:
         below = pkgutil.walk_packages(getattr(import_module(library), "__path__", ()), f"{library}.")
         yield from (f"module {module.name}" for module in below if not is_private(module.name))
-    yield from (f"module {path}" for path in _moved.PATHS if import_module(path))
     yield f"module {import_module('rmqcluster.errors').__name__}"
     for file in (ROOT / "rmqcluster").rglob("*.py"):
         if 'if __name__ == "__main__":' in file.read_text():
             program = ".".join(file.relative_to(ROOT).with_suffix("").parts)
             yield f"program {program}"
-            yield from (f"program {program.replace(new, old)}" for old, new in _moved.PATHS.items())
 
 
 def is_private(module: str) -> bool:

@@ -42,7 +42,7 @@ LOOK_SECONDS = 0.5
 PUBLISH_SECONDS = 0.5  # at their usual pace, the applications take most of a core from the restarts
 COMMAND = """
 from rmqcluster.__main__ import main
-from rmqcluster.demo import setups, tcp_ports
+from rmqcluster.deploy.demo import setups, tcp_ports
 tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT, setups.DEFAULT_PLUGINS = {!r}
 raise SystemExit(main())
 """
