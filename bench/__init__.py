@@ -1,1 +1,1 @@
-"""Measures rmqcluster against RabbitMQ's own means on this machine; `python -m bench` writes docs/benchmarks.md."""
+"""Measures rmqcluster against RabbitMQ's own means on this machine; `python -m bench` writes bench/results.md."""

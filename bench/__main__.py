@@ -1,4 +1,4 @@
-"""`python -m bench [--only GROUP …]`: measure, print each row with its target, and write docs/benchmarks.md."""
+"""`python -m bench [--only GROUP …]`: measure, print each row with its target, and write bench/results.md."""
 
 import argparse
 from collections.abc import Callable, Sequence
@@ -42,7 +42,7 @@ from bench.rivals import Say
 from bench.table import Row, report
 from rmqcluster.deploy.demo import rabbitmq
 
-REPORT = Path(__file__).parent.parent / "docs" / "benchmarks.md"
+REPORT = Path(__file__).parent / "results.md"
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,6 @@ from tests.support.clusters.cluster import HOST, Cluster, await_ready, drain, ge
 from tests.support.common import ENDLESS_SECONDS, PATIENCE_SECONDS, child_process, wait_until
 
 ROOT = Path(__file__).parents[2]
-DOCUMENTS = ("docs/demo.md", "docs/connect.md", "docs/celery.md", "docs/own-workers.md", "docs/applications.md")
 SENDER = "import shop, sys\nfor line in sys.stdin: eval(line, vars(shop))"
 RETRYING_TASK = """
 @app.task(bind=True, max_retries=None)
@@ -35,7 +34,7 @@ def whole(formed: Cluster) -> None:
 
 def example(beginning: str) -> str:
     """The one block of Python in the documents that begins so."""
-    texts = [(ROOT / name).read_text() for name in DOCUMENTS]
+    texts = [page.read_text() for page in (ROOT / "docs").glob("*.md")]
     blocks = [one for text in texts for one in re.findall(r"```python\n(.*?)```", text, re.DOTALL)]
     [found] = [one for one in blocks if one.startswith(beginning)]
     return found

@@ -26,7 +26,7 @@ QUORUM_VHOST = {"RMQCLUSTER_QUORUM_VHOSTS": "app1"}
 
 def start_with_recipe(cluster, variables=None):
     """Returns the port of MQTT."""
-    [recipe] = re.findall(r"```ini\n(mqtt\..*?)```", (PROJECT / "docs/protocols.md").read_text(), re.DOTALL)
+    [recipe] = re.findall(r"```ini\n(mqtt\..*?)```", (PROJECT / "docs/connect.md").read_text(), re.DOTALL)
     with (cluster.demo.directory / "rabbitmq.conf").open("a") as file:
         file.write(recipe)
     (cluster.demo.directory / setups.PLUGINS).write_text("[rabbitmq_management,rabbitmq_mqtt].\n")

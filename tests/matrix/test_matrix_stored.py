@@ -183,7 +183,7 @@ def test_k17_its_programs_run(updated):
 @pytest.fixture
 def served(updated, sentry, tmp_path, monkeypatch):  # noqa: F811
     """Serves one of the release's examples by the commands of the release's page."""
-    pages = {name: updated.installed / page.relative_to(ROOT) for name, page in frameworks.PAGES.items()}
+    pages = {"billing": updated.installed / "docs/django.md", "notes": updated.installed / "docs/fastapi.md"}
     monkeypatch.setattr(frameworks, "ROOT", updated.installed)
     monkeypatch.setattr(frameworks, "PAGES", pages)
     return lambda name: frameworks.served(updated.demo, name, sentry, tmp_path)

@@ -23,7 +23,7 @@ from rmqcluster.deploy.demo.tcp_ports import free_ports
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 ROOT = Path(__file__).parents[2]
-PAGES = {"billing": ROOT / "docs/django.md", "notes": ROOT / "docs/fastapi.md"}
+PAGES = {name: ROOT / "tests/examples" / name / "README.md" for name in ("billing", "notes")}
 INSTALL_SECONDS, ROUNDS = 600, 4
 
 

@@ -1,4 +1,4 @@
-"""What a run of the benchmark does to docs/benchmarks.md."""
+"""What a run of the benchmark does to bench/results.md, and that the manual quotes it faithfully."""
 
 import importlib.util
 import re
@@ -8,8 +8,9 @@ from runpy import run_path
 import pytest
 
 TOP = Path(__file__).parents[2]
-PAGE = (TOP / "docs" / "benchmarks.md").read_text()
+PAGE = (TOP / "bench" / "results.md").read_text()
 TITLES = re.findall(r"^### (.*)", PAGE, re.MULTILINE)
+NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
 
 
 @pytest.fixture
@@ -70,6 +71,16 @@ def test_a_new_table_goes_to_its_subject_and_changes_nothing_else(table, version
     before, after = re.split(r"(?:\n### A new group\n)?\n.*`--only new`.*\n\n(?:\|.*\n){3}", page)
     assert before + after == PAGE
     assert after.startswith(follower)
+
+
+def test_the_manual_quotes_only_measured_figures():
+    rows = re.findall(r"(?m)^\| `(\w+)` \|[^|]+\|(.*)", (TOP / "docs" / "benchmarks.md").read_text())
+    sections = PAGE.split("\n### ")[1:]
+
+    assert len(rows) > 20
+    for group, cells in rows:
+        [section] = [text for text in sections if f"`--only {group}`" in text]
+        assert set(NUMBER.findall(cells)) <= set(NUMBER.findall(section)), (group, cells)
 
 
 def test_a_caption_names_the_steal_time_of_its_own_run():

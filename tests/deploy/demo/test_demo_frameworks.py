@@ -1,4 +1,4 @@
-"""The Django and the FastAPI example on a real demo, by the commands of django.md and fastapi.md."""
+"""The Django and the FastAPI example on a real demo, by the commands of the manual and of their READMEs."""
 
 # ruff: noqa: F811 - fixtures
 import re
@@ -16,20 +16,18 @@ from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 from tests.support.frameworks_rig import (
     INSTALL_SECONDS,
-    PAGES,
     ROOT,
     ROUNDS,
     sentry,  # noqa: F401 - a fixture
     served,
 )
 
+MANUAL = (ROOT / "docs/django.md").read_text()
 
-@pytest.mark.parametrize("name", PAGES)
-def test_the_page_shows_the_whole_example(name):
-    project = ROOT / "tests/examples" / name
-    paths = [path for path in project.rglob("*") if path.suffix in (".py", ".txt", ".toml") and path.stat().st_size]
-    shown = re.findall(r"^`([\w/]+\.\w+)`:\n\n```\w*\n(.*?)```", PAGES[name].read_text(), re.M | re.S)
-    assert dict(shown) == {str(path.relative_to(project)): path.read_text() for path in paths}
+
+def test_the_manual_shows_the_task_of_the_fastapi_example():
+    [(path, code)] = re.findall(r"^`([\w/]+\.\w+)`:\n\n```\w*\n(.*?)```", MANUAL, re.M | re.S)
+    assert code == (ROOT / "tests/examples/notes" / path).read_text()
 
 
 def await_failures(sentry, kind, count):
@@ -67,7 +65,7 @@ def failed_tries(demo, pattern):
 @pytest.mark.timeout(900)
 def test_the_first_django_task_runs(demo, tmp_path):
     """The commands of "A first task", with the tests' own packages in place of its `pip install`."""
-    section = PAGES["billing"].read_text().split("\n## ")[1]
+    section = MANUAL.split("\n## ")[1]
     _install, start, enqueue = re.findall(r"^```\n(.*?)^```$", section, re.M | re.S)
     commands = f"""
         python() {{ {sys.executable} "$@"; }}
