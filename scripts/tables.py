@@ -3,13 +3,11 @@
 import ast
 import importlib
 import inspect
-import json
 import re
 import textwrap
 import tomllib
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from itertools import pairwise
 from operator import attrgetter
 from pathlib import Path
@@ -33,7 +31,7 @@ from rmqcluster.tasks.scheduling import metrics as task_metrics
 from rmqcluster.tasks.scheduling.rules import RULES as TASK_RULES
 
 TOP = Path(__file__).parent.parent
-SHARED_BY = 4  # a flag with the same help in so many commands is explained once
+SHARED_FLAGS = ("--json", "--plan", "--yes", "--no-wait")
 # Methods that only the library's own connection and bus call.
 CALLBACKS = {"hello", "joined", "left", "lost", "missed", "opened", "read", "refused", "serve", "tick"}
 COMMENTED_VARIABLES = re.compile(r"((?:^# .*\n)+)((?:^#?[A-Z]\w*=.*\n)+)", re.MULTILINE)
@@ -50,41 +48,43 @@ def _meanings() -> dict[str, str]:
 
 
 def settings(table: Iterable[Setting[Any]] = SETTINGS) -> str:
-    lines, meanings = ["| name | default | meaning |", "|---|---|---|"], _meanings()
-    for one in table:
-        name = f"`{one.name}`" + (" or `…_FILE`" if one.secret else "")
-        default = f"`{one.default}`" if one.default is not None else "-"
-        meaning = one.meaning or meanings.get(one.name)
-        assert meaning, f"the row of {one.name} has no docstring below it"
-        lines.append(f"| {name} | {default} | {meaning} |")
+    lines, meanings = [], _meanings()
+    for setting in table:
+        name = setting.name + ("[_FILE]" if setting.secret else "")
+        default = "" if setting.default is None else f"={setting.default}"
+        meaning = setting.meaning or meanings.get(setting.name)
+        assert meaning, f"the row of {setting.name} has no docstring below it"
+        lines.append(f"- `{name}{default}`: {meaning}")
     return "\n".join(lines)
 
 
 def stack_settings() -> str:
-    """Return a table of the variables that only `.env.example` explains, with a row for each of its comments."""
+    """List the variables that only `.env.example` explains, each group with its comment."""
     names = [setting.name for setting in (*SETTINGS, *COMMAND_SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS)]
     explained = re.compile(f"({'|'.join(names)})(_FILE)?=".replace("<n>", r"\d+"))
-    rows = ["| name, with its default or an example | meaning |", "|---|---|"]
+    items = []
     for comment, lines in COMMENTED_VARIABLES.findall((TOP / ".env.example").read_text()):
         assignments = [line.removeprefix("#") for line in lines.splitlines()]
         if cells := [f"`{assignment}`" for assignment in assignments if not explained.match(assignment)]:
             meaning = " ".join(line.removeprefix("# ") for line in comment.splitlines())
-            linked = re.sub(r"docs/([\w-]+\.md)", r"[details](\1)", meaning)
-            rows.append(f"| {'<br>'.join(cells)} | {linked} |")
-    return "\n".join(rows)
+            linked = re.sub(r"docs/([\w-]+\.md(?:#[\w-]+)?)", r"[details](\1)", meaning)
+            items.append(f"- {', '.join(cells)}: {linked}")
+    return "\n".join(items)
 
 
 def routes() -> str:
-    lines = ["| request | shows or does |", "|---|---|"]
-    for one in ROUTES:
-        given = "&".join(f"{parameter.name}=" for parameter in one.parameters)
-        lines.append(f"| `{one.methods[0]} {one.path}{'?' if given else ''}{given}` | {one.meaning} |")
+    lines = []
+    for route in ROUTES:
+        query = "&".join(f"{parameter.name}=" for parameter in route.parameters)
+        lines.append(f"- `{route.methods[0]} {route.path}{'?' if query else ''}{query}`: {route.meaning}")
     return "\n".join(lines)
 
 
 def keys() -> str:
-    lines = ["| key | type | lives | written by | meaning |", "|---|---|---|---|---|"]
-    lines += [f"| `{k.name}` | {k.type} | {k.ttl} | {k.writer} | {k.meaning} |" for k in KEYS]
+    lines = []
+    for key in KEYS:
+        lifetime = "" if key.ttl == "-" else f" ({key.ttl})"
+        lines.append(f"- `{key.name}`{lifetime}: {key.meaning}")
     return "\n".join(lines)
 
 
@@ -93,16 +93,20 @@ def acl() -> str:
 
 
 def rules(table: tuple[Rule, ...]) -> str:
-    lines = ["| rule | when | does | because |", "|---|---|---|---|"]
+    """List what each rule does, and why. Rules with the same reason share an entry."""
+    by_reason: dict[str, dict[str, list[str]]] = {}
     for rule in table:
-        when = ", ".join(c.__name__.replace("_", " ") for c in rule.when) or "always"
-        lines.append(f"| {rule.number} | {when} | {rule.then.__name__.replace('_', ' ')} | {rule.why} |")
+        action = rule.then.__name__.replace("_", " ")
+        by_reason.setdefault(rule.why, {}).setdefault(action, []).append(f"**{rule.number}**")
+    lines = []
+    for reason, actions in by_reason.items():
+        named = "; ".join(f"{', '.join(numbers)} {action}" for action, numbers in actions.items())
+        lines.append(f"- {named}: {reason}")
     return "\n".join(lines)
 
 
 def retired_rules() -> str:
-    rows = (f"| {', '.join(map(str, numbers))} | {successor} |" for successor, numbers in SUCCESSORS.items())
-    return "\n".join(["| retired | now decided by |", "|---|---|", *rows])
+    return "; ".join(f"{', '.join(map(str, numbers))} (now {successor})" for successor, numbers in SUCCESSORS.items())
 
 
 def task_rules() -> str:
@@ -115,18 +119,19 @@ def task_rules() -> str:
 
 
 def commands() -> str:
-    """The flags that many commands share, then the help of every command, by job."""
+    """List the shared flags, and then every command by job, with its options and the first paragraph of its help."""
     top = click.Context(cli, info_name="rmqcluster")
-    jobs = {job: [one for name in names for one in _with_subcommands(top, name)] for job, names in JOBS.items()}
-    uses = Counter(record for found in jobs.values() for one in found for record in _options(one))
-    shared: dict[str, str] = {}
-    for (flag, text), count in uses.most_common():
-        if count >= SHARED_BY:
+    jobs = {job: [each for name in names for each in _with_subcommands(top, name)] for job, names in JOBS.items()}
+    uses = Counter(record for contexts in jobs.values() for context in contexts for record in _options(context))
+    shared = dict(_options(top))
+    for (flag, text), _ in uses.most_common():
+        if flag in SHARED_FLAGS:
             shared.setdefault(flag, text)
-    parts = [_help(top, {}), "## Shared flags", "A command's usage line names those that it takes."]
-    parts.append(_listed(shared.items()))
-    for job, found in jobs.items():
-        parts += [f"## {job}", *(_help(one, shared) for one in found)]
+    parts = ["## Shared flags", "`--demo` and `--stack` may stand before or after a command, and are left out below."]
+    parts.append("\n".join(f"- `{flag}`: {text}" for flag, text in shared.items()))
+    for job, contexts in jobs.items():
+        parts.append(f"## {job}")
+        parts += [_summary(context) for context in contexts if not isinstance(context.command, click.Group)]
     return "\n\n".join(parts)
 
 
@@ -142,45 +147,36 @@ def _options(here: click.Context) -> list[tuple[str, str]]:
     return [record for one in options if (record := one.get_help_record(here))]
 
 
-def _listed(options: Iterable[tuple[str, str]]) -> str:
-    return "\n".join(f"- `{flag}`: {text}".rstrip(": ") for flag, text in options)
-
-
-def _help(here: click.Context, shared: dict[str, str]) -> str:
+def _summary(here: click.Context) -> str:
     usage = " ".join([here.command_path, *here.command.collect_usage_pieces(here)]).replace(" [OPTIONS]", "")
-    level = "#" * min(here.command_path.count(" ") + 2, 4)
-    options = _options(here)
-    parts = [
-        f"{level} `{usage.removeprefix('rmqcluster ') if here.parent else usage}`",
-        f"`{usage} {' '.join(f'[{flag}]' for flag, _ in options)}`" if shared.items() & set(options) else "",
-        inspect.cleandoc(here.command.help or ""),
-        _listed(record for record in options if record not in shared.items()),
-    ]
-    return "\n\n".join(filter(None, parts))
+    flags = [re.sub(r" (INTEGER|FLOAT) RANGE$", " NUMBER", flag) for flag, _ in _options(here)]
+    options = "".join(f" [{flag}]" for flag in flags if flag.split()[0] not in ("--demo", "--stack"))
+    first_paragraph = inspect.cleandoc(here.command.help or "").partition("\n\n")[0]
+    return f"`{usage}{options}`<br>\n{' '.join(first_paragraph.split())}"
 
 
 def status() -> str:
-    """An example of what `/status` answers."""
-    one = MemberStatus("rabbit@rabbitmq1", "master", True, 2.0, True, True, "member", "4.1.8")
-    one = replace(one, http="rabbitmq1:15680", management="rabbitmq1:15672")
-    two = MemberStatus("rabbit@rabbitmq2", registered=False, running=False)
-    whole = Status(
-        verdict=Verdict.DEGRADED,
+    """Name the fields of `/status`, as a real status has them."""
+    member = MemberStatus("rabbit@rabbitmq1", registered=True, running=True)
+    document = Status(
+        verdict=Verdict.HEALTHY,
         headline="",
-        reasons=("rabbit@rabbitmq2 LOST 2m41s: no heartbeat, 2 of 2 peers do not see it",),
-        next=("rabbit@rabbitmq2 is not removed automatically: it keeps its place until it returns with its disk",),
-        do=("start the host or container of rabbit@rabbitmq2",),
-        cluster_id="b93b8c7d248e4518bea5b2e60d65156a",
-        size=3,
-        epoch=14,
-        master=one.node,
+        reasons=(),
+        next=(),
+        do=(),
+        cluster_id="",
+        size=1,
+        epoch=1,
+        master=member.node,
         paused=None,
-        members=(one, two),
+        members=(member,),
         redis_reachable=True,
-        redis_last_contact_seconds=0.2,
-        operation=OperationStatus(OperationKind.REBALANCE, "", f"monitor {one.node}", 1769829262.0, 290.5, 14),
-    )
-    return f"```json\n{json.dumps(whole.as_json(), indent=2)}\n```"
+        redis_last_contact_seconds=0.0,
+        operation=OperationStatus(OperationKind.REBALANCE, "", member.node, 0.0, 0.0, 1),
+    ).as_json()
+    objects = {"The document": document, "An entry of `members`": document["members"][0]}
+    objects |= {f"`{name}`": value for name, value in document.items() if isinstance(value, dict)}
+    return "\n".join(f"- {name} has `{'`, `'.join(fields)}`." for name, fields in objects.items())
 
 
 def measured() -> str:
@@ -270,18 +266,18 @@ def _signature(function: Any, called: str, is_property: bool) -> str:
 
 BLOCKS = {
     "docs/python.md": {"api": api},
-    "docs/redis.md": {"keys": keys, "acl": acl},
     "image/redis-start.sh": {"rights": lambda: f"rights='{rights()}'", "repair": lambda: REPAIR},
     "docs/tasks.md": {"tasks": task_rules},
     "docs/architecture.md": {"layers": layers},
     "docs/commands.md": {"commands": commands},
-    "docs/http.md": {"routes": routes, "status": status},
-    "docs/metrics.md": {"metrics": measured, "tasks": measured_of_tasks},
+    "docs/http.md": {"routes": routes, "status": status, "metrics": measured, "tasks": measured_of_tasks},
     "docs/settings.md": {
         "settings": lambda: settings([*SETTINGS, *COMMAND_SETTINGS]),
-        "applications": lambda: settings(CLIENT_SETTINGS),
+        "applications": lambda: settings(setting for setting in CLIENT_SETTINGS if setting not in SETTINGS),
         "tasks": lambda: settings(TASK_SETTINGS),
         "stack": stack_settings,
+        "acl": acl,
+        "keys": keys,
     },
     "docs/rules.md": {
         "member": lambda: rules(MEMBER_RULES),

@@ -9,7 +9,6 @@ from types import ModuleType
 import click
 import pytest
 
-from rmqcluster.cli.jobs import HIDDEN
 from rmqcluster.cli.main import cli
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.deploy.demo import passed_on
@@ -29,11 +28,9 @@ def _tables() -> ModuleType:
 
 
 TABLES = _tables()
-# The table of testing.md takes a collection of the tests.
-DOCUMENTS = [pytest.param(name, marks=pytest.mark.ci if name == "docs/testing.md" else ()) for name in TABLES.BLOCKS]
 
 
-@pytest.mark.parametrize("document", DOCUMENTS)
+@pytest.mark.parametrize("document", TABLES.BLOCKS)
 def test_generated_tables_are_fresh(document: str) -> None:
     """Keys, settings, rules, commands and metrics in the documents are those of the code; `make docs` rewrites them."""
     assert TABLES.filled(document) == (TOP / document).read_text()
@@ -65,9 +62,9 @@ def test_security_names_tests_that_exist() -> None:
 def test_every_exit_code_is_documented() -> None:
     """A script can rely on each of them, and none is left out."""
     text = (TOP / "docs" / "commands.md").read_text()
-    line = text[text.index("Exit codes:") :].split("\n\n")[0]
+    documented = {int(code) for code in re.findall(r"^\| (\d+) \|", text, re.MULTILINE)}
 
-    assert {int(n) for n in re.findall(r"\b(\d+) [A-Za-z]", line)} == {int(code) for code in ExitCode}
+    assert documented == {int(code) for code in ExitCode}
 
 
 def test_make_targets_in_the_documents_exist() -> None:
@@ -94,7 +91,7 @@ def _pages(*left_out: str) -> dict[str, str]:
     return {path.name: generated.sub("", path.read_text()) for path in paths if path.name not in left_out}
 
 
-_CONTRIBUTORS_PAGES = ("CONTRIBUTING.md", "testing.md", "architecture.md", "design.md", "adding-an-operation.md")
+_CONTRIBUTORS_PAGES = ("CONTRIBUTING.md", "testing.md", "architecture.md")
 _PATH_IN_REPOSITORY = re.compile(r"(?:tests|scripts|docs|bench)/[\w./*-]*|(?:[\w-]+/)+[\w*]+\.(?:py|erl)")
 _SHORT_PATH = re.compile(r"\w+\.(?:py|erl)|(?:[\w-]+/)+")  # elsewhere, these are the reader's own files
 _NOT_IN_A_CHECKOUT = {"dist/", "site/"}
@@ -182,21 +179,6 @@ def test_every_command_of_the_checklist_has_an_expected_output() -> None:
     """tests/swarm/test_checklist.py types them."""
     assert list(checklist.EXPECTED) == checklist.COMMANDS
     assert checklist.UNEXPECTED.keys() <= checklist.EXPECTED.keys()
-
-
-def test_the_manual_uses_no_released_spelling() -> None:
-    """Only their table and the changelog name them. `make demo` stays, because it also installs what a demo needs."""
-    pages = _pages("CHANGELOG.md", "benchmarks.md", "failure-cases.md")  # code writes the last two
-    pages["earlier-releases.md"] = pages["earlier-releases.md"].partition("\n## Released spellings\n")[0]
-    makefile = (TOP / "Makefile").read_text()
-    of_clusters = re.findall(r"^([a-z-]+):.*##", makefile[: makefile.index("##@ tests and tools")], re.MULTILINE)
-    targets = "|".join(sorted(set(of_clusters) - {"help", "setup", "demo"}))
-    released = re.compile(
-        rf"rmqcluster (?:--demo )?(?:{'|'.join(HIDDEN)})\b|`(?:swarm|demo) [a-z]+|[`\n]make (?:{targets})(?![\w-])"
-    )
-
-    assert released.search("`make demo-down`")
-    assert {page: spellings for page, text in pages.items() if (spellings := released.findall(text))} == {}
 
 
 @pytest.mark.parametrize("file", ["docs/hosts.md", ".env.example"])

@@ -19,7 +19,7 @@ OF_HISTOGRAMS = re.compile(r"_(bucket|sum|count)$")
 
 
 def test_alerts_and_dashboard_name_metrics_that_exist() -> None:
-    """The tables for `docs/metrics.md` list them all."""
+    """The tables for `docs/http.md` list them all."""
     tables = runpy.run_path(str(TOP / "scripts" / "tables.py"))
     listed = tables["measured"]() + "\n" + tables["measured_of_tasks"]()
     known = set(re.findall(r"^\| `(rmqcluster_\w+)`", listed, re.MULTILINE))

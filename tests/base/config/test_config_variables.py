@@ -117,8 +117,8 @@ def test_the_file_may_not_contradict_the_settings(tmp_path: Path) -> None:
 
 
 def test_the_failure_case_quotes_real_messages(tmp_path: Path) -> None:
-    """docs/failure-cases.md shows what an operator really reads."""
-    document = (Path(__file__).parents[3] / "docs" / "failure-cases.md").read_text()
+    """docs/troubleshooting.md shows what an operator really reads."""
+    document = (Path(__file__).parents[3] / "docs" / "troubleshooting.md").read_text()
     file = in_file(tmp_path, "\n\nNODENAME=hare")
     for line in refused({"RABBITMQ_MNESIA_DIR": "/data", **file}).splitlines():
         assert line.replace(f"{tmp_path}/env.conf", variables.ENV_FILE) in document

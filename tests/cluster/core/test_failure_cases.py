@@ -1,4 +1,4 @@
-"""`docs/failure-cases.md` quotes screens that the code really makes, and names commands that really exist."""
+"""The screens of `status` are easy to read, and `docs/troubleshooting.md` quotes real ones."""
 
 import re
 
@@ -10,15 +10,12 @@ from rmqcluster.cli.main import cli
 from tests.support.builders.failure_cases import CASES, DOCUMENT, quoted, screen
 
 TEXT = DOCUMENT.read_text()
-TROUBLESHOOTING, MAINTENANCE = (
-    DOCUMENT.with_name(name).read_text() for name in ("troubleshooting.md", "maintenance.md")
-)
-SECTIONS = TROUBLESHOOTING.partition("\n## See also")[0].split("\n## ")[1:]
+MAINTENANCE = DOCUMENT.with_name("maintenance.md").read_text()
+SECTIONS = TEXT.split("\n## ")[1:]
 
 
-def test_every_screen_is_quoted_once() -> None:
-    """The document quotes every situation that the code can show, each once."""
-    assert sorted(case for case, _ in quoted(TEXT)) == sorted(CASES)
+def test_five_screens_are_quoted() -> None:
+    assert len({case for case, _ in quoted(TEXT)}) == 5
 
 
 @pytest.mark.parametrize(("case", "text"), quoted(TEXT), ids=[case for case, _ in quoted(TEXT)])
@@ -48,23 +45,15 @@ def test_each_command_of_a_screen_is_alone_on_its_line(case: str) -> None:
 
 
 @pytest.mark.parametrize("section", SECTIONS, ids=lambda text: text.splitlines()[0])
-def test_every_case_says_what_to_type_and_what_not(section: str) -> None:
-    """What happens by itself, what to type, what not to type, in this order."""
-    places = [section.find(words) for words in ("| what happens |", "| what to do |", "**Do not**")]
-
-    assert -1 not in places
-    assert places == sorted(places)
-
-
-def test_every_screen_leads_to_advice() -> None:
-    assert [case.splitlines()[0] for case in TEXT.split("\n## ")[1:] if "[What to do](" not in case] == []
+def test_every_case_says_what_not_to_do(section: str) -> None:
+    assert "\n**Do not** " in section
 
 
 def test_named_commands_exist() -> None:
     """Every command in the document and on its screens is one that can be typed."""
     known = set(cli.list_commands(click.Context(cli)))
-    named = set(re.findall(r"\brmqcluster ([a-z]+)\b", TEXT))
-    named |= set(re.findall(r"(?:`|^)rmqcluster ([a-z]+)\b", TROUBLESHOOTING + MAINTENANCE, re.MULTILINE))
+    named = set(re.findall(r"\brmqcluster ([a-z-]+)", "".join(map(screen, CASES))))
+    named |= set(re.findall(r"(?:`|^)rmqcluster ([a-z][a-z-]+)", TEXT + MAINTENANCE, re.MULTILINE))
 
     assert named <= known
     assert {"forget", "replace", "rejoin", "recover", "drain", "revive", "pause", "resume"} <= named

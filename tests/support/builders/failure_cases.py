@@ -1,6 +1,7 @@
-"""The screens that `docs/failure-cases.md` quotes, each made by the code itself from the situation that it is about.
+"""The screens of `status`, each made by the code itself from the situation that it is about.
 
-Run as a program it writes them into the document: `python -m tests.support.builders.failure_cases`.
+Run as a program it renews those that `docs/troubleshooting.md` quotes:
+`python -m tests.support.builders.failure_cases`.
 """
 
 import re
@@ -46,7 +47,7 @@ from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.cluster.status.text import status_text
 from tests.support.builders.remark_builder import as_read
 
-DOCUMENT = Path(__file__).parents[3] / "docs" / "failure-cases.md"
+DOCUMENT = Path(__file__).parents[3] / "docs" / "troubleshooting.md"
 MANUAL_COLUMNS = 100
 FENCE = re.compile(r"(?<=<!-- screen: )([a-z0-9 ,-]+)( -->\n```text\n)(.*?)(?=```)", re.DOTALL)
 NOW = 1_769_829_241.0  # 2026-01-31 03:14:01Z
