@@ -34,6 +34,7 @@ TOP = Path(__file__).parent.parent
 SHARED_FLAGS = ("--json", "--plan", "--yes", "--no-wait")
 # Methods that only the library's own connection and bus call.
 CALLBACKS = {"hello", "joined", "left", "lost", "missed", "opened", "read", "refused", "serve", "tick"}
+LIKE_TASKS = {"AsyncTasks", "FakeTasks", "FakeAsyncTasks"}  # their methods are described once, under `Tasks`
 COMMENTED_VARIABLES = re.compile(r"((?:^# .*\n)+)((?:^#?[A-Z]\w*=.*\n)+)", re.MULTILINE)
 PROTOCOLS = {"__enter__": "with", "__aenter__": "async with", "__iter__": "for", "__aiter__": "async for"}
 
@@ -233,22 +234,32 @@ def _described(public: Any) -> list[str]:
     members = {name: member for base in ours for name, member in vars(base).items()}
     statements = ", ".join(f"`{statement}`" for name, statement in PROTOCOLS.items() if name in members)
     bases = [f"`{base.__name__}`" for base in public.__bases__ if issubclass(base, Exception)]
-    parts = [ast.get_docstring(source), bases and f"Subclass of {', '.join(bases)}."]
+    parts = [_summary(ast.get_docstring(source)), bases and f"Subclass of {', '.join(bases)}."]
     parts += [generic and f"Generic: `{public.__name__}[{generic}]`.", statements and f"Works with {statements}."]
     parts.append("\n".join(f"- `{field}`" for field in fields if not field.startswith("_")))
+    methods = []
     for name, member in members.items():
         function = getattr(member, "fget", None) or getattr(member, "__func__", member)
         is_written = inspect.isfunction(function) and function.__code__.co_filename.endswith(".py")
         if is_written and name not in CALLBACKS and (name in ("__init__", "__call__") or not name.startswith("_")):
             called = public.__name__ if name == "__init__" else f"{public.__name__}.{name}"
-            parts += _function(function, called, is_property=isinstance(member, property))
+            methods.append(_function(function, called, is_property=isinstance(member, property)))
+    if public.__name__ in LIKE_TASKS:
+        parts.append("\n".join(signature for signature, *_ in methods).replace("```\n```python\n", ""))
+    else:
+        parts += [part for method in methods for part in method]
     return [part for part in parts if part]
 
 
 def _function(function: Any, called: str, *, is_property: bool = False) -> list[str]:
     """An overloaded one has a line for each overload."""
     lines = [_signature(one, called, is_property) for one in get_overloads(function) or [function]]
-    return list(filter(None, ["\n".join(["```python", *lines, "```"]), inspect.cleandoc(function.__doc__ or "")]))
+    return list(filter(None, ["\n".join(["```python", *lines, "```"]), _summary(function.__doc__)]))
+
+
+def _summary(docstring: str | None) -> str:
+    """Return the first paragraph. `help()` and editors show the rest."""
+    return inspect.cleandoc(docstring or "").partition("\n\n")[0]
 
 
 def _signature(function: Any, called: str, is_property: bool) -> str:
