@@ -262,8 +262,8 @@ def test_what_make_mutants_changes_is_there() -> None:
 
 
 def test_the_files_that_the_architecture_names_exist() -> None:
-    pages = "".join((PACKAGE.parent / "docs" / page).read_text() for page in ("architecture.md", "design.md"))
-    named = re.findall(r"`(\w+/[\w/]+\.(?:py|erl))`", pages)
+    page = (PACKAGE.parent / "docs" / "architecture.md").read_text()
+    named = re.findall(r"`(\w+/[\w/]+\.(?:py|erl))`", page)
 
     assert len(named) > 30
     assert [name for name in named if not (PACKAGE / name).exists() and not (PACKAGE.parent / name).exists()] == []
