@@ -9,6 +9,10 @@ Each `listen` section carries one client protocol, and takes the state of its se
 
 So a failed probe only keeps new clients away. Connected clients are cut off only once the brokers have dropped their
 member.
+
+The probe goes to the management port, because the kernel accepts connections for a frozen broker, and RabbitMQ logs
+every handshake on a port for clients. A change restarts HAProxy, because the old process of a reload would keep its
+clients but stop checking their members.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -2,6 +2,9 @@
 
 A `Trend` follows a number, such as a queue's length, and a `Streak` follows an event that keeps happening. Both have a
 fixed size, however long they last. Times are monotonic seconds.
+
+A trend keeps only the lowest value of each interval. Peaks say nothing about growth, because buffers and batches cause
+them.
 """
 
 from collections.abc import Mapping, Sequence

@@ -5,6 +5,10 @@ There is no list of finished steps: a step is done when it no longer follows fro
 the services that members depend on, the members' new secrets, members that are down, feature flags, restarts, the
 cluster's size, the definitions, and everything else.
 
+Members that are down restart first and together: stopping them costs nothing, and the change may fix them. Feature
+flags can be enabled only until the first member runs the next series. New members come after the restarts, so that they
+meet one version, and the definitions come late because they may need that version or a new plugin.
+
 The parameter `o` holds the reports of the platform and of the cluster (`o.survey`). A *seat* is the place of one
 possible member, and a *companion* is any other service. A member is *stale* if it has to be restarted, and *underway*
 if its restart, addition or retirement has begun.

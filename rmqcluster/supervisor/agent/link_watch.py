@@ -2,6 +2,9 @@
 
 Each supervisor passes on the reports that it has, so two members learn of each other through a third while their own
 link is down. Every probe and request runs on a thread of its own, so that a bad link delays no other.
+
+Probes are new TCP connections to the brokers' port. They need no further open port, whereas an existing connection
+would hide losses, and an idle one carries no large packet.
 """
 
 import math

@@ -6,6 +6,8 @@ wait. The reason never has the text of an exception or of a server's reply, whic
 unexpected exception does print a traceback on standard error, which `delivery.py` does not show.
 
 With a heartbeat URL it starts every minute, so modules are imported only where an order needs them.
+
+It uses only the standard library. Apprise would reach more services, but needs PyYAML, which has no pure Python wheel.
 """
 
 import os
