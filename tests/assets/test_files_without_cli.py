@@ -50,7 +50,7 @@ def test_members_keep_their_name_their_volume_and_the_liveness_check(file: str) 
         assert service.get("healthcheck") == ({"interval": "1m"} if file == DEV else None)
 
 
-@pytest.mark.parametrize("file", [DEV, STACK, "docs/plain-stack.md"])
+@pytest.mark.parametrize("file", [DEV, STACK, "docs/swarm.md"])
 def test_the_default_images_are_those_of_a_new_stack(file: str) -> None:
     defaults = dict(re.findall(r"\$\{(?:DEV_)?(\w+_(?:IMAGE|BASE)):-(.*?)\}", (TOP / file).read_text()))
 
@@ -70,7 +70,7 @@ def test_members_get_time_to_stop(file: str) -> None:
 
 def test_an_application_beside_the_cluster_gets_only_its_url(tmp_path: Path) -> None:
     """The generator's script runs here with a directory in place of each volume."""
-    [recipe] = re.findall(r"(?s)```yaml\n(include:.*?)```", (TOP / "docs/compose.md").read_text())
+    [recipe] = re.findall(r"(?s)```yaml\n(include:.*?)```", (TOP / "docs/install.md").read_text())
     [mount] = YAML(typ="safe").load(recipe)["services"]["shop"]["volumes"]
     generator = YAML().load(TOP / "compose.include.yml")["services"]["rabbitmq-secrets"]
     directories = {target: tmp_path / name for name, target in (volume.split(":") for volume in generator["volumes"])}

@@ -1,4 +1,4 @@
-"""docs/lost-site.md on hosts with a real systemd and sshd: three are lost, and three with other names take over."""
+"""docs/backup.md on hosts with a real systemd and sshd: three are lost, and three with other names take over."""
 
 import shutil
 

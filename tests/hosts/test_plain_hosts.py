@@ -1,4 +1,4 @@
-"""docs/hosts.md and docs/rotate.md, typed on three hosts: install, and under load a new cookie and an upgrade."""
+"""docs/hosts.md and docs/tls.md, typed on three hosts: install, and under load a new cookie and an upgrade."""
 
 import json
 
@@ -56,7 +56,8 @@ def cookie_files(host):
 
 def rotate_cookie(hosts, step, restart):
     """Returns the new one."""
-    [switch], old = blocks("rotate.md"), SECRETS["COOKIE_SECRET"]
+    switch = blocks("tls.md")[-1]
+    old = SECRETS["COOKIE_SECRET"]
     step(hosts[0], switch)
     file = hosts[0].directory / "etc/rmqcluster/new-cookie"
     new = file.read_text().strip()

@@ -28,7 +28,8 @@ DATA = "/data/rabbitmq"
 
 
 def documented_ports():
-    [row] = re.findall(r"^\| open ports \|(.*)", (PROJECT / "docs/hosts.md").read_text(), re.MULTILINE)
+    page = (PROJECT / "docs/plan.md").read_text()
+    [row] = re.findall(r"^\| plain hosts \| the other members \|(.*)", page, re.MULTILINE)
     return re.findall(r"\d+(?::\d+)?", row.replace(" to ", ":"))
 
 

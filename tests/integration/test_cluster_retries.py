@@ -178,7 +178,7 @@ def test_queues_stay_protected_across_an_upgrade_to_rabbitmq_4(make_cluster):
 @pytest.mark.timeout(900)
 def test_the_demos_example_loses_nothing_through_kills_and_a_failing_handler(formed, servers, queue):
     """Its two programs run as they are. A second queue gets the same messages, for a handler that fails a minute."""
-    page = (Path(__file__).parents[2] / "docs/demo.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/install.md").read_text()
     programs = re.findall(r"```python\n(# (?:Publishes for|Counts what).*?)```", page, re.DOTALL)
     handler, processes = Handler(60), []
     declare_queue("app1.numbers", servers)

@@ -1,9 +1,9 @@
-"""The commands of docs/production.md, and what the reader is told to look for."""
+"""The commands of the checklist in docs/plan.md, and what the reader is told to look for."""
 
 import re
 from pathlib import Path
 
-PAGE = (Path(__file__).parents[2] / "docs/production.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/plan.md").read_text().partition("## Production checklist")[2]
 COMMANDS = list(dict.fromkeys(re.findall(r"(?m)^\| .+ \| [^`|\n]*`([^`]+)`.* \| .+ \|$", PAGE)))
 
 PUBLISHED_PORTS = """grep '"published"' <(rmqcluster render)"""

@@ -20,14 +20,15 @@ import pika
 from tests.support import celery_shop
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-PAGE = Path(__file__).parents[2] / "docs/lost-site.md"
+PAGE = Path(__file__).parents[2] / "docs/backup.md"
 BACKLOG, EVENTS, HELD = 3000, 1500, 5
 PADDING = bytes(4000)
 
 
 def documented(verb):
-    """The arguments of the page's first command with this verb, with a directory beside the cluster's."""
-    line = re.search(rf"(?m)^ *rmqcluster ({verb} [^#\n]*)", PAGE.read_text())[1]
+    """The arguments of the section's first command with this verb, with a directory beside the cluster's."""
+    section = PAGE.read_text().partition("## All hosts are lost")[2]
+    line = re.search(rf"(?m)^ *rmqcluster ({verb} [^#\n]*)", section)[1]
     return line.replace("/backups/shop", "../backups").split()
 
 

@@ -1,4 +1,4 @@
-"""A shell that types the commands of compose.md and plain-stack.md, and an application that counts its messages."""
+"""A shell that types the commands of install.md and swarm.md, and an application that counts its messages."""
 
 import json
 import re
@@ -16,7 +16,7 @@ LIST_QUEUES = "rabbitmqctl list_queues --vhost app1 --formatter json name online
 
 
 def blocks(heading: str, language: str = "sh") -> list[str]:
-    pages = "".join((PROJECT / "docs" / page).read_text() for page in ("compose.md", "plain-stack.md"))
+    pages = "".join((PROJECT / "docs" / page).read_text() for page in ("install.md", "swarm.md"))
     section = pages.split(f"# {heading}\n")[1].split("\n##")[0]
     return re.findall(rf"(?ms)^```{language}\n(.*?)^```$", section)
 

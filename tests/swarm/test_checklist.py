@@ -1,4 +1,4 @@
-"""Every command of docs/production.md, in its order, on a stack that `init` made with all its options."""
+"""Every command of the manual's checklist, in its order, on a stack that `init` made with all its options."""
 
 import json
 import re

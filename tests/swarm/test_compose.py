@@ -1,4 +1,4 @@
-"""The Compose files on a real engine, built by BuildKit, with the commands of docs/compose.md as they are written."""
+"""The Compose files on a real engine, built by BuildKit, with the commands of docs/install.md as they are written."""
 
 import json
 import os

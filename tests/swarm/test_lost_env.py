@@ -1,4 +1,4 @@
-"""The commands of docs/lost-env.md, as they are written there."""
+"""The commands for a lost `.env` in docs/dead-host.md, as they are written there."""
 
 import re
 import shutil
@@ -19,7 +19,7 @@ from tests.swarm.typed import Terminal
 
 pytestmark = pytest.mark.timeout(1500)
 
-INIT, RECLAIM = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/lost-env.md").read_text(), re.S)
+INIT, RECLAIM = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/dead-host.md").read_text(), re.S)[-2:]
 BY_HAND = ("by-hand", "a-password-in-no-file")
 BODIES = [str(number).encode() for number in range(20)]
 SUBMIT = "rmqcluster task submit hello --wait --payload Ada"

@@ -1,4 +1,4 @@
-"""docs/lost-site.md on Swarm: the stack's three hosts are lost, and a new Swarm takes over."""
+"""docs/backup.md on Swarm: the stack's three hosts are lost, and a new Swarm takes over."""
 
 from pathlib import Path
 

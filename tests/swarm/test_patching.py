@@ -1,4 +1,4 @@
-"""The commands of docs/patch-hosts.md, for each of three hosts, under a load that counts and with tasks that run."""
+"""The commands of docs/hosts.md that patch each of three hosts, under a load that counts and with tasks that run."""
 
 import re
 import shlex
@@ -20,9 +20,8 @@ from tests.support.swarm.stack import BROKERS, MAKE_SECONDS, POSTGRES, REDIS, SE
 from tests.support.swarm.swarms import Swarm
 
 pytestmark = [pytest.mark.timeout(3000), pytest.mark.alone]
-DRAIN, AWAIT_CONTAINERS, BRING_BACK, CHECK = re.findall(
-    r"^```\n(.*?)^```$", (PROJECT / "docs/patch-hosts.md").read_text().partition("## On plain hosts")[0], re.S | re.M
-)
+SECTION = (PROJECT / "docs/hosts.md").read_text().partition("### On Swarm")[2].partition("### On plain hosts")[0]
+DRAIN, AWAIT_CONTAINERS, BRING_BACK, CHECK = re.findall(r"^```\n(.*?)^```$", SECTION, re.S | re.M)
 HELD_SECONDS = 30.0  # after the drain of its node: twice a lease, and twice the grace period of the other services
 SLOTS = 6
 TASK_SECONDS = 120.0

@@ -13,7 +13,7 @@ from tests.swarm.typed import Terminal
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
 
-RECLAIM = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/lost-env.md").read_text(), re.S)[1]
+RECLAIM = re.findall(r"```sh\n(.*?)```", (PROJECT / "docs/dead-host.md").read_text(), re.S)[-1]
 FOREIGN = "was deployed from another directory"
 
 

@@ -1,4 +1,4 @@
-"""The commands of docs/three-hosts.md on three blank hosts, and what `up` refuses before it starts anything."""
+"""The commands of docs/swarm.md on three blank hosts, and what `up` refuses before it starts anything."""
 
 import json
 import os
@@ -20,17 +20,18 @@ from tests.swarm.documented_shell import Shell
 from tests.swarm.typed import Terminal
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
-PAGE = (PROJECT / "docs/three-hosts.md").read_text()
+PAGE = (PROJECT / "docs/swarm.md").read_text().partition("## A plain stack")[0]
+PORTS = re.findall(r"(\d+)/(tcp|udp)", (PROJECT / "docs/plan.md").read_text())
 REGISTRY = "127.0.0.1:5000"
 
 
 class BlankHosts(Swarm):
-    """Engines in no Swarm, between which only the ports that the page names are open."""
+    """Engines in no Swarm, between which only the ports that the manual names are open."""
 
     def _form(self) -> None:
         rules = [
             "-m conntrack --ctstate ESTABLISHED -j ACCEPT",
-            *(f"-p {protocol} --dport {port} -j ACCEPT" for port, protocol in re.findall(r"(\d+)/(tcp|udp)", PAGE)),
+            *(f"-p {protocol} --dport {port} -j ACCEPT" for port, protocol in PORTS),
             "-j DROP",
         ]
         for host in self.hosts:

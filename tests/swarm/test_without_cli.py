@@ -1,4 +1,4 @@
-"""stack.yml, with the commands of docs/plain-stack.md as they are written there."""
+"""stack.yml, with the commands of docs/swarm.md as they are written there."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -40,7 +40,7 @@ def test_the_shipped_stack_file(swarm: Swarm, images: Images, tmp_path: Path) ->
     for host in swarm.hosts:
         Shell(host, checkout, variables).type(*blocks("Build the image"), "docker tag rmqcluster:1 rmqcluster:2")
     shell = Shell(swarm.manager, checkout, variables)
-    shell.type(*blocks("Deploy"))
+    shell.type(*blocks("Deploy the plain stack"))
     application = Application(shell, "mq_default")
 
     shell.type(*blocks("Update one member at a time"))

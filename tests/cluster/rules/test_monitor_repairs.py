@@ -117,7 +117,7 @@ def test_a_due_repair_degrades_for_older_releases_too():
 
 
 def test_the_manual_has_the_same_command():
-    assert repairs.MOVE_COORDINATOR in (Path(__file__).parents[3] / "docs/repairs.md").read_text()
+    assert repairs.MOVE_COORDINATOR in (Path(__file__).parents[3] / "docs/disks.md").read_text()
 
 
 def test_each_kind_of_repair_has_a_row():

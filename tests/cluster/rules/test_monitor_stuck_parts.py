@@ -274,6 +274,6 @@ def test_a_streams_replica_that_is_started_again_and_again_is_stuck():
 
 
 def test_the_manual_has_the_same_commands():
-    manual = (Path(__file__).parents[3] / "docs/repairs.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/disks.md").read_text()
     assert repairs.START_REPLICAS in manual
     assert repairs.SET_VHOSTS_ASIDE in manual

@@ -1,4 +1,4 @@
-"""docs/lost-site.md on the demo, and a backup and a restore that lose a member or their command."""
+"""docs/backup.md on the demo, and a backup and a restore that lose a member or their command."""
 
 import json
 import os
