@@ -31,100 +31,49 @@ markdown_extensions:
 nav:
   - Start:
       - index.md
-      - compose.md
-      - demo.md
       - install.md
       - concepts.md
       - promises.md
-      - comparison.md
   - Deploy:
       - plan.md
-      - three-hosts.md
       - swarm.md
-      - own-stack.md
-      - plain-stack.md
       - hosts.md
-      - production.md
-      - adopt.md
       - migrate.md
+  - Change:
+      - change.md
+      - configure.md
+      - queues.md
+      - versions.md
+      - scale.md
+      - tls.md
   - Operate:
-      - Change:
-          - change.md
-          - configure.md
-          - queues.md
-          - versions.md
-          - scale.md
-          - move.md
-          - tls.md
-          - rotate.md
-      - Maintain:
-          - maintenance.md
-          - patch-hosts.md
-          - backup.md
-          - messages.md
-      - Watch:
-          - status-page.md
-          - notifications.md
-          - warnings.md
-          - dead-letters.md
-          - monitoring.md
+      - monitoring.md
+      - warnings.md
+      - maintenance.md
+      - backup.md
+      - messages.md
   - Recover:
       - troubleshooting.md
       - dead-host.md
       - disks.md
-      - links.md
-      - repairs.md
-      - lost-site.md
-      - restore-volumes.md
-      - lost-env.md
-      - failure-cases.md
+      - timing.md
   - Write applications:
-      - Clients:
-          - connect.md
-          - proxy.md
-          - celery.md
-          - protocols.md
-          - applications.md
-          - own-workers.md
-      - Tasks:
-          - tasks.md
-          - functions.md
-          - submit.md
-          - deploy-app.md
-          - workers.md
-          - django.md
-          - fastapi.md
+      - connect.md
+      - applications.md
+      - tasks.md
+      - functions.md
+      - deploy-app.md
+      - django.md
   - Look up:
-      - Reference:
-          - commands.md
-          - settings.md
-          - http.md
-          - metrics.md
-          - python.md
-          - redis.md
-          - timing.md
-          - security.md
-          - benchmarks.md
-          - glossary.md
-      - Rare cases:
-          - logins.md
-          - change-checks.md
-          - conversion.md
-          - migration-rules.md
-          - backup-rules.md
-          - damage.md
-          - plugin-data.md
-          - federation.md
-      - Versions:
-          - rabbitmq-versions.md
-          - tested-versions.md
-          - earlier-releases.md
-          - changelog.md
+      - commands.md
+      - settings.md
+      - http.md
+      - python.md
+      - rules.md
+      - security.md
+      - benchmarks.md
+      - changelog.md
   - Contribute:
       - contributing.md
       - architecture.md
-      - design.md
-      - rules.md
       - testing.md
-      - adding-an-operation.md
-      - source-glossary.md

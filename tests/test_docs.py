@@ -28,12 +28,22 @@ def _tables() -> ModuleType:
 
 
 TABLES = _tables()
+MOST_PAGES = 45
+MOST_WORDS = 70_000
 
 
 @pytest.mark.parametrize("document", TABLES.BLOCKS)
 def test_generated_tables_are_fresh(document: str) -> None:
     """Keys, settings, rules, commands and metrics in the documents are those of the code; `make docs` rewrites them."""
     assert TABLES.filled(document) == (TOP / document).read_text()
+
+
+def test_the_manual_stays_short() -> None:
+    """Whoever adds to a full manual has to shorten it elsewhere. Words are counted as `wc -w` does."""
+    pages = list((TOP / "docs").rglob("*.md"))
+
+    assert len(pages) <= MOST_PAGES
+    assert sum(len(page.read_text().split()) for page in pages) <= MOST_WORDS
 
 
 def test_diagrams_name_rules_that_exist() -> None:
@@ -76,6 +86,7 @@ def test_make_targets_in_the_documents_exist() -> None:
     assert set(re.findall(r"[`\n]make ([a-z]+(?:-[a-z]+)*)", pages)) <= targets
     first_screen = "\n".join(readme.splitlines()[:24])
     assert re.findall(r"```sh\n(.*)\n```", first_screen) == ["docker compose -f compose.dev.yml up --wait", "make test"]
+    assert "`make demo`" in first_screen
 
 
 def test_the_readme_leads_to_every_page() -> None:
