@@ -132,7 +132,7 @@ def commands() -> str:
     parts.append("\n".join(f"- `{flag}`: {text}" for flag, text in shared.items()))
     for job, contexts in jobs.items():
         parts.append(f"## {job}")
-        parts += [_summary(context) for context in contexts if not isinstance(context.command, click.Group)]
+        parts += [_entry(context) for context in contexts if not isinstance(context.command, click.Group)]
     return "\n\n".join(parts)
 
 
@@ -148,12 +148,11 @@ def _options(here: click.Context) -> list[tuple[str, str]]:
     return [record for one in options if (record := one.get_help_record(here))]
 
 
-def _summary(here: click.Context) -> str:
+def _entry(here: click.Context) -> str:
     usage = " ".join([here.command_path, *here.command.collect_usage_pieces(here)]).replace(" [OPTIONS]", "")
     flags = [re.sub(r" (INTEGER|FLOAT) RANGE$", " NUMBER", flag) for flag, _ in _options(here)]
     options = "".join(f" [{flag}]" for flag in flags if flag.split()[0] not in ("--demo", "--stack"))
-    first_paragraph = inspect.cleandoc(here.command.help or "").partition("\n\n")[0]
-    return f"`{usage}{options}`<br>\n{' '.join(first_paragraph.split())}"
+    return f"`{usage}{options}`<br>\n{' '.join(_summary(here.command.help).split())}"
 
 
 def status() -> str:
