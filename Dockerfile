@@ -1,5 +1,5 @@
 # One broker of the cluster with its supervisor as PID 1, on any image that follows the official one's conventions.
-# `make build` passes the base that .env asks for; this default is that of a new .env.
+# `rmqcluster build` passes the base that .env asks for; this default is that of a new .env.
 ARG BASE=rabbitmq:4.3-management
 
 # The same interpreter makes the byte code that later reads it; pip stays behind in this stage.

@@ -1,52 +1,30 @@
-# The only entry to the project. Every target says in its `##` comment what it does; `##@` begins a section of the list.
+# Every target says in its `##` comment what it does; `##@` begins a section of the list.
 SHELL := /bin/bash
 PYTHON := .venv/bin/python
 RMQCLUSTER := $(PYTHON) -m rmqcluster
 is_on = $(filter 1 y yes true on,$(shell tr A-Z a-z <<<'$(1)'))
 ASKED := $(if $(call is_on,$(YES)),--yes)
-OF_DEMO := $(if $(NODES),--nodes '$(NODES)')
 
-# A target acts on the cluster that was named, or on none. Recipes reach one only through SWARM, DEMO_COMMAND, CHANGED,
-# CLUSTER and TESTED, which stop make before the recipe's first line if another was meant.
+# A target acts on the cluster that was named, or on none. Recipes reach one only through CLUSTER, DEMO_CLUSTER and
+# TESTED, which stop make before the recipe's first line if another was meant.
 typed = $(strip $(foreach name,$(1),$(if $(and $(filter command,$(origin $(name))),$($(name))),$(name))))
 refuse = $(error make $@ $(1). Nothing was done)
+# A target that ignored PLAN, QUEUE or VHOST would do more than was asked for.
+NARROWING = $(call typed,QUEUE VHOST $(if $(call is_on,$(PLAN)),PLAN))
 NAMED = $(strip $(if $(filter-out demo swarm,$(TARGET))$(word 2,$(TARGET)),\
 	$(call refuse,does not know TARGET=$(TARGET). Give TARGET=demo or TARGET=swarm))\
 	$(foreach name,$(call typed,target DEMO),$(call refuse,does not know $(name)=. Give TARGET=demo or TARGET=swarm))\
-	$(foreach name,$(call typed,$(filter-out $(NARROWED_$@),PLAN QUEUE VHOST)),\
-		$(if $(or $(filter-out PLAN,$(name)),$(call is_on,$(PLAN))),$(call refuse,has no $(name)=. $(or $(INSTEAD_$(name)_$@),See: make help))))\
+	$(foreach name,$(NARROWING),$(call refuse,has no $(name)=. For such options see: $(RMQCLUSTER) --help))\
 	$(TARGET))
-IS_DEMO = $(filter demo,$(NAMED))
-ONLY_SWARM = $(if $(IS_DEMO),$(call refuse,is for the Swarm stack and not for TARGET=demo. $(or $(INSTEAD_$@),For the demo see: make help)))$(if \
-	$(call typed,DEMO_DIR),$(call refuse,would act on the Swarm stack; DEMO_DIR= names a demo. Add TARGET=demo or leave it out))
-ONLY_DEMO = $(if $(filter swarm,$(NAMED)),$(call refuse,is for the demo and not for TARGET=swarm. $(or $(INSTEAD_$@),For the stack see: make help)))$(foreach \
+ONLY_SWARM = $(if $(call typed,DEMO_DIR),$(call refuse,would act on the Swarm stack; DEMO_DIR= names a demo. Add TARGET=demo or leave it out))
+ONLY_DEMO = $(if $(filter swarm,$(NAMED)),$(call refuse,is for the demo and not for TARGET=swarm. For the stack type: make up))$(foreach \
 	name,$(call typed,STACK ENV_FILE),$(call refuse,would act on the demo; $(name)= names a Swarm stack. Leave it out or see: make help))
-SWARM = $(ONLY_SWARM)$(RMQCLUSTER) swarm
-DEMO_COMMAND = $(ONLY_DEMO)$(RMQCLUSTER) demo
-CHANGED = $(if $(IS_DEMO),$(DEMO_COMMAND),$(SWARM))
-CLUSTER = $(if $(IS_DEMO),$(ONLY_DEMO)$(RMQCLUSTER) --demo,$(SWARM))
+DEMO_CLUSTER = $(ONLY_DEMO)$(RMQCLUSTER) --demo
+# With `--stack .`, a setting such as REDIS_URL cannot lead to another cluster than this directory's stack.
+CLUSTER = $(if $(filter demo,$(NAMED)),$(DEMO_CLUSTER),$(ONLY_SWARM)$(RMQCLUSTER) --stack .)
 TESTED = $(if $(filter swarm,$(NAMED)),$(ONLY_SWARM)swarm,$(ONLY_DEMO)demo)
 unexport TARGET
-# A target that ignored one of these would do more than was asked for.
-NARROWED_convert := PLAN QUEUE VHOST
-NARROWED_restore := PLAN
-NARROWED_plan := PLAN
-INSTEAD_PLAN_up := Type: make plan
-INSTEAD_all := Type: $(RMQCLUSTER) --demo up
-INSTEAD_down := To stop the demo and keep its data type: $(RMQCLUSTER) --demo down
-INSTEAD_clean := Type: $(RMQCLUSTER) --demo clean
-INSTEAD_monitor := Type: $(RMQCLUSTER) --demo status --watch
-INSTEAD_logs := Type: $(RMQCLUSTER) --demo logs
-INSTEAD_logs-follow := Type: $(RMQCLUSTER) --demo logs --follow
-INSTEAD_debug := Type: $(RMQCLUSTER) --demo doctor
-INSTEAD_rabbitmq := Type: $(RMQCLUSTER) --demo status
-INSTEAD_rabbitmq-purge := Type: $(RMQCLUSTER) --demo purge
-INSTEAD_redis-clear-cluster := Type: $(RMQCLUSTER) --demo clear
-INSTEAD_demo := Type: $(RMQCLUSTER) up
-INSTEAD_demo-status := Type: $(RMQCLUSTER) status
-INSTEAD_demo-down := Type: $(RMQCLUSTER) down
 
-UP = $(CHANGED) up $(if $(IS_DEMO),$(OF_DEMO))$(if $(call is_on,$(REMOVE_LEFTOVERS)), --remove-leftovers)
 SITE := NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build --strict
 # Two workers mostly wait for brokers, and two compute. See tests/support/parallel.py.
 IN_PARALLEL := --numprocesses=4 --dist=loadgroup --no-loadscope-reorder --max-worker-restart=0
@@ -56,10 +34,10 @@ export RABBITMQ ?= auto
 # wins over .env.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup client demo-setup tools all plan up scale rotate finalize convert down render restart clean build env status health rabbitmq redis postgres rabbitmq-cli redis-cli \
-	postgres-cli logs logs-follow tasks workers submit debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster \
-	postgres-create-db postgres-drop-db backup restore demo demo-status demo-kill demo-start demo-down test-quick test test-slow test-smoke test-failover test-swarm \
-	test-versions test-matrix test-page test-all lint xref bench sim chaos mutants past-faults docs
+.PHONY: help setup client demo-setup tools all up down restart clean status health rabbitmq redis postgres rabbitmq-cli redis-cli \
+	postgres-cli logs logs-follow debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster postgres-create-db \
+	postgres-drop-db demo test-quick test test-slow test-smoke test-failover test-swarm test-versions test-matrix test-page test-all \
+	lint xref bench sim chaos mutants past-faults docs
 
 help: ## show this list
 	@printf 'usage: make TARGET\n'
@@ -77,136 +55,83 @@ demo-setup:
 tools:
 	@scripts/setup.sh tools
 
-##@ the stack on Docker Swarm, from any manager (STACK=fog ENV_FILE=.env; YES=1 answers for scripts)
+##@ the stack on Docker Swarm, from any manager (STACK=fog ENV_FILE=.env; YES=1 answers for scripts; TARGET=demo for the demo)
 
 all: client ## check what is needed, build, up
-	@$(SWARM) check --before-build
-	@scripts/build.sh
-	@$(SWARM) up $(ASKED)
+	@$(CLUSTER) check --before-build
+	@$(CLUSTER) build
+	@$(CLUSTER) up $(ASKED)
 
-env: client ## write .env with strong random secrets, or add missing ones; changes no value
-	@$(SWARM) env
-
-build: ## build the image (RABBITMQ_BASE=, REGISTRY= pushes it); stand-ins where no official image can be pulled
-	@$(ONLY_SWARM)scripts/build.sh
-
-plan: client ## what up would change, in which steps, and what clients would notice (TARGET=demo)
-	@$(UP) --plan
-
-up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1 REMOVE_LEFTOVERS=1 REUSE_SECRETS=1; TARGET=demo)
-	@$(UP) $(if $(call is_on,$(REUSE_SECRETS)),--reuse-secrets )$(ASKED)
-
-scale: client ## grow or shrink to N=1|3|5|7 members (TARGET=demo)
-	@$(CHANGED) scale '$(N)' $(ASKED)
-
-rotate: client ## replace secrets while it serves (NAME=cookie|accounts|redis|postgres|http-token|certificates|ca or ALL=1; TARGET=demo)
-	@$(CHANGED) rotate $(if $(filter command,$(firstword $(origin NAME))),$(foreach one,$(NAME),'$(one)')) $(if $(call is_on,$(ALL)),--all) $(ASKED)
-
-finalize: client ## end an upgrade: enable the new feature flags and Khepri (asks; TARGET=demo)
-	@$(CLUSTER) finalize $(ASKED)
-
-convert: client ## turn all classic queues, or QUEUE=name, into quorum queues (asks; VHOST=; PLAN=1 only shows; TARGET=demo)
-	@$(CLUSTER) convert $(if $(QUEUE),'$(QUEUE)',--all) $(if $(VHOST),--vhost '$(VHOST)') \
-		$(if $(call is_on,$(PLAN)),--plan) $(ASKED)
-
-backup: client ## write accounts, queue definitions and tasks, but no messages, to FILE=backup.zip (KEEP=14 keeps dated files in the directory FILE=backups; ONLY=definitions; TARGET=demo)
-	@$(CLUSTER) backup '$(or $(FILE),$(if $(KEEP),backups,backup.zip))'$(if $(KEEP), --keep '$(KEEP)')$(if $(filter definitions,$(ONLY)), --only definitions)
-
-restore: client ## restore FILE=backup.zip, or the newest backup of a directory, into the running cluster; asks before it overwrites (PLAN=1 only shows; SKIP_REFUSED=1; ONLY=definitions or tasks; TARGET=demo)
-	@$(CLUSTER) restore '$(or $(FILE),backup.zip)' $(if $(call is_on,$(PLAN)),--plan) $(ASKED) \
-		$(if $(call is_on,$(SKIP_REFUSED)),--skip-refused) $(if $(ONLY),--only '$(ONLY)')
+up: client ## deploy, or update the running stack, one broker after the other (SINGLE_HOST=1 PUBLISH=1 REMOVE_LEFTOVERS=1 REUSE_SECRETS=1)
+	@$(CLUSTER) up $(if $(call is_on,$(REMOVE_LEFTOVERS)),--remove-leftovers )$(if $(call is_on,$(REUSE_SECRETS)),--reuse-secrets )$(ASKED)
 
 down: client ## stop and remove the stack; volumes stay (asks)
-	@$(SWARM) down $(ASKED)
+	@$(CLUSTER) down $(ASKED)
 
-render: client ## print the stack file as up deploys it, for docker stack deploy by hand
-	@$(SWARM) render
-
-restart: client ## restart the brokers one after the other, each when the last has caught up (asks; TARGET=demo)
-	@$(CHANGED) restart $(ASKED)
+restart: client ## restart the brokers one after the other, each when the last has caught up (asks)
+	@$(CLUSTER) restart $(ASKED)
 
 clean: client ## down, and remove all data on all hosts; asks for the stack's name (or append STACK=fog)
-	@$(SWARM) clean $(if $(filter command,$(firstword $(origin STACK))),--stack '$(STACK)')
+	@$(CLUSTER) clean $(if $(filter command,$(firstword $(origin STACK))),--name '$(STACK)')
 
-status: client ## services, members, verdict, NEXT and DO (TARGET=demo)
+status: client ## verdict, NEXT and DO, members, services
 	@$(CLUSTER) status
 
-health: client ## the health report (TARGET=demo)
+health: client ## the health report
 	@$(CLUSTER) health
 
 monitor: client ## the health report, refreshed
-	@$(SWARM) health --watch
+	@$(CLUSTER) health --watch
 
 rabbitmq: client ## the brokers: their tasks and the cluster
-	@$(SWARM) show rabbitmq
+	@$(CLUSTER) show rabbitmq
 
 redis: client ## Redis: its tasks and its state
-	@$(SWARM) show redis
+	@$(CLUSTER) show redis
 
 postgres: client ## PostgreSQL: its tasks, databases and connections
-	@$(SWARM) show postgres
+	@$(CLUSTER) show postgres
 
 rabbitmq-cli: client ## a shell in a broker's container: rmqcluster, rabbitmqctl
-	@$(SWARM) cli rabbitmq
+	@$(CLUSTER) shell rabbitmq
 
 redis-cli: client ## redis-cli
-	@$(SWARM) cli redis
+	@$(CLUSTER) shell redis
 
 postgres-cli: client ## psql
-	@$(SWARM) cli postgres
+	@$(CLUSTER) shell postgres
 
 logs: client ## the last lines of all services, in the order of time (NAME=rabbitmq1)
-	@$(SWARM) logs $(NAME)
+	@$(CLUSTER) logs --per-service $(NAME)
 
 logs-follow: client ## the logs as they come (NAME=rabbitmq1)
-	@$(SWARM) logs --follow $(NAME)
-
-tasks: client ## the tasks of each definition by their state (TARGET=demo)
-	@$(CLUSTER) task summary
-
-workers: client ## the workers that were heard of lately (TARGET=demo)
-	@$(CLUSTER) task workers
-
-submit: client ## submit a task and wait for its result (NAME=hello PAYLOAD=text or PAYLOAD=@FILE; TARGET=demo)
-	@$(CLUSTER) task submit '$(NAME)' --wait --payload $(if $(filter @%,$(PAYLOAD)),- < '$(patsubst @%,%,$(PAYLOAD))','$(PAYLOAD)')
+	@$(CLUSTER) logs --per-service --follow $(NAME)
 
 debug: client ## all that helps to find a fault: tasks with errors, doctor, explain, last lines
-	@$(SWARM) debug
+	@$(CLUSTER) debug
 
 rabbitmq-ui: client ## where the management consoles are
-	@$(SWARM) ui
+	@$(CLUSTER) ui
 
 rabbitmq-purge: client ## delete every message in every queue (asks)
-	@$(SWARM) purge $(ASKED)
+	@$(CLUSTER) purge $(ASKED)
 
 redis-flush: client ## empty Redis; the brokers write their coordination keys again (asks)
-	@$(SWARM) redis-flush $(ASKED)
+	@$(CLUSTER) redis-flush $(ASKED)
 
 redis-clear-cluster: client ## forget members, master, heartbeats; all members register again (asks)
-	@$(SWARM) redis-clear-cluster $(ASKED)
+	@$(CLUSTER) clear $(ASKED)
 
 postgres-create-db: client ## create a database (DB=schedulerdb)
-	@$(SWARM) postgres-create-db $(if $(DB),--name '$(DB)')
+	@$(CLUSTER) postgres-create-db $(if $(DB),--name '$(DB)')
 
 postgres-drop-db: client ## delete a database with everything in it (DB=schedulerdb; asks)
-	@$(SWARM) postgres-drop-db $(if $(DB),--name '$(DB)') $(ASKED)
+	@$(CLUSTER) postgres-drop-db $(if $(DB),--name '$(DB)') $(ASKED)
 
 ##@ the demo: a real cluster on this machine, no Docker
 
 demo: demo-setup ## form it, or roll out a change (NODES=1|3|5|7; RABBITMQ=3.13|4.1|4.2|system; TASKS=1 with a scheduler and workers; TLS=1|both|0)
-	@$(DEMO_COMMAND) up $(OF_DEMO) $(if $(call is_on,$(TASKS)),--tasks) $(ASKED)
-
-demo-status: demo-setup ## its members, master and verdict
-	@$(DEMO_COMMAND) status
-
-demo-kill: demo-setup ## SIGKILL one member's supervisor and broker (NODE=2)
-	@$(DEMO_COMMAND) kill '$(NODE)'
-
-demo-start: demo-setup ## start a killed member again and wait until it is back (NODE=2)
-	@$(DEMO_COMMAND) start '$(NODE)'
-
-demo-down: demo-setup ## stop the demo and remove its data
-	@$(DEMO_COMMAND) down
+	@$(DEMO_CLUSTER) up $(if $(NODES),--nodes '$(NODES)') $(if $(call is_on,$(TASKS)),--tasks) $(ASKED)
 
 ##@ tests and tools
 

@@ -59,8 +59,9 @@ def _add_queue(cluster: Cluster, name: str) -> float:
 
 
 def _up(directory: Path) -> float:
-    argv = [sys.executable, "-m", "rmqcluster", "demo", "--dir", str(directory), "up", "--no-tasks"]
-    environment, began = {**os.environ, "PYTHONPATH": str(ROOT)}, time.monotonic()
+    argv = [sys.executable, "-m", "rmqcluster", "--demo", "up", "--no-tasks"]
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), layout.DIRECTORY_VARIABLE: str(directory)}
+    began = time.monotonic()
     done = subprocess.run(
         argv, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=COMMAND_SECONDS, check=False
     )

@@ -1,4 +1,4 @@
-"""How long publishers stand still while all members are restarted: by `demo up`, and by a plain rolling restart.
+"""How long publishers stand still while all members are restarted: by `--demo up`, and by a plain rolling restart.
 
 Two clusters of the same version take turns under the same load. `up` rolls out an edited rabbitmq.conf. The other
 cluster has no rmqcluster, and is restarted with RabbitMQ's own commands, in the order of its upgrade guide. Pauses
@@ -126,7 +126,7 @@ def _by_rotate(cluster: Cluster) -> None:
 def demo_command(cluster: Cluster, *arguments: str) -> None:
     directory = cluster.demo.directory
     try:
-        _run([sys.executable, "-m", "rmqcluster", "demo", "--dir", str(directory), *arguments])
+        _run([sys.executable, "-m", "rmqcluster", "--demo", *arguments], {**os.environ, "DEMO_DIR": str(directory)})
     finally:
         cluster.demo = state.load(directory)
 

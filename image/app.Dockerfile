@@ -1,4 +1,4 @@
-# The workers' image with the user's code; built by `rmqcluster swarm app`.
+# The workers' image with the user's code; built by `rmqcluster app`.
 ARG BASE=rmqcluster:latest
 ARG SCHEDULER=rmqcluster-scheduler:latest
 

@@ -1,4 +1,4 @@
-# Holds the user's project, built from its pyproject.toml without its dependencies; built by `rmqcluster swarm app`.
+# Holds the user's project, built from its pyproject.toml without its dependencies; built by `rmqcluster app`.
 ARG BASE=rmqcluster:latest
 
 # Begins as scheduler.Dockerfile does, so that pip comes from the cache.

@@ -1,4 +1,4 @@
-# The workers' image with the packages of the user's requirements.txt; built by `rmqcluster swarm app`.
+# The workers' image with the packages of the user's requirements.txt; built by `rmqcluster app`.
 ARG BASE=rmqcluster:latest
 
 # Begins as scheduler.Dockerfile does, so that pip comes from the cache.

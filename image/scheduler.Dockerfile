@@ -1,4 +1,4 @@
-# The members' image with what speaks to PostgreSQL; built by `make build` after it, in the project's directory.
+# The members' image with what speaks to PostgreSQL; built by `rmqcluster build` after it, in the project's directory.
 ARG MEMBER=rmqcluster:latest
 
 FROM ${MEMBER} AS build

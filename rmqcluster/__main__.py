@@ -9,7 +9,7 @@ import gc
 import os
 import sys
 
-NEED_LINUX = ("demo", "dev", "entrypoint", "scheduler", "worker")  # they rely on /proc and prctl
+NEED_LINUX = ("--demo", "dev", "entrypoint", "scheduler", "worker")  # they rely on /proc and prctl
 EXIT_CONFIGURATION = 78
 
 
@@ -17,6 +17,8 @@ def main() -> int:
     """Run the command line, and return the exit code."""
     with_previous = zip(sys.argv[1:], sys.argv, strict=False)
     command = next((word for word, previous in with_previous if word[:1] != "-" and previous != "--stack"), None)
+    if sys.argv[1:2] == ["--demo"]:
+        command = "--demo"
     is_linux = sys.platform.startswith("linux")
     if not is_linux and command in NEED_LINUX and not {"-h", "--help"} & set(sys.argv):
         sys.stderr.write(f"rmqcluster: `{command}` needs Linux. Run it in a container or a virtual machine\n")

@@ -49,7 +49,7 @@ def test_the_wheel_has_every_file_of_the_package(place: Path) -> None:
 
 def test_the_installed_program_names_commands_that_exist(place: Path, tmp_path: Path) -> None:
     """Without a Makefile, from an empty directory: it makes one for the stack, and says what works there."""
-    argv = [sys.executable, "-m", "rmqcluster", "swarm", "init", "fog"]
+    argv = [sys.executable, "-m", "rmqcluster", "init", "fog"]
     environment = {"PATH": f"{place / SITE / 'bin'}:{os.defpath}", "PYTHONPATH": str(place / SITE)}
     done = subprocess.run(argv, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60, check=True)
 

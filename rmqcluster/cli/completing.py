@@ -9,7 +9,6 @@ import re
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import redirect_stderr, redirect_stdout, suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar, cast
 
@@ -23,7 +22,7 @@ from rmqcluster.cluster.status.format import short_name
 from rmqcluster.errors import StoreUnavailable, WrongArgument
 from rmqcluster.operate.queue_listing import list_queues
 from rmqcluster.operate.targets.base import ClusterTarget
-from rmqcluster.operate.targets.choice import Endpoint, Named, chosen
+from rmqcluster.operate.targets.choice import Endpoint, chosen
 from rmqcluster.operate.targets.local import DemoTarget, LocalTarget
 from rmqcluster.operate.targets.opening import open_target
 from rmqcluster.operate.targets.over_ssh import SshTarget
@@ -96,7 +95,7 @@ def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[T]])
     def look_up() -> None:
         # Whatever goes wrong, the command itself reports it once it is run.
         with suppress(Exception):
-            choice = chosen(_named(context), Endpoint.REDIS, Path.cwd(), os.environ)
+            choice = chosen(named(context), Endpoint.REDIS, Path.cwd(), os.environ)
             with open_target(choice) as target:
                 if not isinstance(target, SshTarget):  # a key press is no reason to log in to a host
                     names.extend(read(target))
@@ -106,23 +105,6 @@ def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[T]])
         thread.start()
         thread.join(SECONDS)
     return list(names)
-
-
-def _named(context: click.Context) -> Named:
-    """Return the cluster that the unfinished command line names.
-
-    The groups `demo` and `swarm` record their cluster only when they run, and completion runs no command. So this also
-    looks at the name of the top-level command.
-    """
-    by_options = named(context)
-    top_level = context
-    while top_level.parent is not None and top_level.parent.parent is not None:
-        top_level = top_level.parent
-    return replace(
-        by_options,
-        demo=by_options.demo or top_level.info_name == "demo",
-        swarm=by_options.swarm or top_level.info_name == "swarm",
-    )
 
 
 def _members(target: ClusterTarget) -> list[str]:

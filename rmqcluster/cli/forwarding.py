@@ -21,7 +21,6 @@ if TYPE_CHECKING:  # they need Docker's SDK, which the image does not have
 
 # The key in click's `Context.meta` of the arguments that follow the program's own options. `main.py` sets it.
 TYPED_KEY = "rmqcluster.typed"
-ALIAS_GROUPS = ("swarm", "demo")  # `swarm VERB` and `demo VERB` are older spellings of `VERB`
 FILE_BYTES_MAX = 64 * 1024 * 1024  # more than any command reads; each command applies its own, lower limit
 
 
@@ -32,9 +31,9 @@ class TextOrFile(click.types.StringParamType):
 def command_line(context: click.Context, without: Collection[str] = ()) -> list["str | SentFile"]:
     """Rebuild the running command's arguments, except `--demo`, `--stack` and the parameters named in `without`.
 
-    They begin with the command's name, without a leading `swarm` or `demo`. Values are taken as they were typed, before
-    click converts them. The value of a `click.Path` or `click.File` other than `-`, and the `@FILE` of a `TextOrFile`,
-    become a `SentFile` with the file's content. Raises ConfigurationError if such a file cannot be read.
+    They begin with the command's name. Values are taken as they were typed, before click converts them. The value of a
+    `click.Path` or `click.File` other than `-`, and the `@FILE` of a `TextOrFile`, become a `SentFile` with the file's
+    content. Raises ConfigurationError if such a file cannot be read.
     """
     command_path = _path(context)
     typed_arguments = list(context.meta[TYPED_KEY])
@@ -53,8 +52,7 @@ def command_line(context: click.Context, without: Collection[str] = ()) -> list[
             options.append((parameter.secondary_opts if value is False else parameter.opts)[0])
         else:
             options += _words(parameter, value, f"{max(parameter.opts, key=len)}=")
-    verb = command_path[1:] if command_path[0] in ALIAS_GROUPS else command_path
-    return [*verb, *options, *(["--"] if arguments else []), *arguments]
+    return [*command_path, *options, *(["--"] if arguments else []), *arguments]
 
 
 def _path(context: click.Context) -> list[str]:

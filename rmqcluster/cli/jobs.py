@@ -47,6 +47,7 @@ JOBS = {
         "ui": Listing("parts.commands"),
         "explain": Listing("watch.explain"),
         "bundle": Listing("watch.bundle"),
+        "debug": Listing("parts.commands"),
         "show": Listing("parts.commands"),
         "shell": Listing("parts.commands"),
     },
@@ -87,6 +88,9 @@ JOBS = {
         "forget": Listing("maintain.destructive_commands"),
         "recover": Listing("maintain.destructive_commands"),
         "clear": Listing("maintain.clear"),
+        "redis-flush": Listing("parts.commands"),
+        "postgres-create-db": Listing("parts.commands"),
+        "postgres-drop-db": Listing("parts.commands"),
     },
     "Try failures": {
         "drill": Listing("applications.drill"),
@@ -101,7 +105,6 @@ JOBS = {
         "worker": Listing("tasks.services"),
     },
 }
-# `--help` omits these. `survey` is what a rollout runs in a member, and the others are older spellings of the
-# commands above.
-HIDDEN = {"demo": "demo.commands", "swarm": "swarm.group", "validate": "validate", "survey": "watch.survey"}
+# `--help` omits these. They are what a rollout runs in a member.
+HIDDEN = {"validate": "validate", "survey": "watch.survey"}
 MODULES = {name: job.module for section in JOBS.values() for name, job in section.items()} | HIDDEN

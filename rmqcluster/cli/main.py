@@ -16,12 +16,11 @@ from rmqcluster.base.config.container_setup import container_setup
 from rmqcluster.cli.forwarding import TYPED_KEY
 from rmqcluster.cli.healthcheck import check
 from rmqcluster.cli.in_containers import use_exec
-from rmqcluster.cli.jobs import HIDDEN, JOBS
-from rmqcluster.cli.jobs import MODULES as MODULES
+from rmqcluster.cli.jobs import HIDDEN, JOBS, MODULES
 from rmqcluster.cli.named_cluster import demo_option, refuse_ignored, stack_option
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.cli.terminal import say
-from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError, WrongArgument
+from rmqcluster.errors import ExitCode, RmqclusterError, WrongArgument
 
 TASKS_EXTRA = ("alembic", "cronsim", "psycopg", "psycopg_pool")  # what `rmqcluster[tasks]` installs
 SHELLS = ("bash", "zsh", "fish")
@@ -41,7 +40,7 @@ class _Commands(click.Group):
             return None
         module = f"rmqcluster.cli.{MODULES[name]}"
         function = name.replace("-", "_")
-        command = _swarm() if name == "swarm" else getattr(import_module(module), function)
+        command: click.Command = getattr(import_module(module), function)
         _summarise_subcommands(command)
         command.hidden = name in HIDDEN
         return command
@@ -78,25 +77,6 @@ def _summarise_subcommands(command: click.Command) -> None:
     for subcommand in command.commands.values() if isinstance(command, click.Group) else ():
         subcommand.short_help = subcommand.get_short_help_str(limit=sys.maxsize)
         _summarise_subcommands(subcommand)
-
-
-def _swarm() -> click.Command:
-    """Return the `swarm` group, to which each of the modules imported here adds its commands.
-
-    They need Docker's SDK, which the image does not have. Without it, return a command that only explains that.
-    """
-    try:
-        from rmqcluster.cli.swarm import changes, directory, group, messages, parts, rotate  # noqa: F401
-    except ModuleNotFoundError as missing:
-        message = f"the module {missing.name} is not here: the stack is deployed from outside of its containers"
-
-        def refuse() -> None:
-            raise ConfigurationError(message)
-
-        accept_any_arguments = {"ignore_unknown_options": True, "allow_extra_args": True}
-        help_text = "The stack on Docker Swarm; not available inside it."
-        return click.Command("swarm", callback=refuse, help=help_text, context_settings=accept_any_arguments)
-    return group.swarm
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from rmqcluster.base.commands import Here, shell_word
+from rmqcluster.base.commands import Here
 from rmqcluster.cli import questions
 from rmqcluster.cli.shell import choose_shell
 from rmqcluster.errors import WrongArgument
@@ -26,29 +26,12 @@ DEMO_OPTION = "--demo"
 STACK_OPTION = "--stack"
 _NAMED_KEY = "rmqcluster.named"
 # For a command that does not work on the demo: what to type there instead, if that has another name.
-FOR_DEMO = {
-    "swarm debug": "doctor",
-    "swarm redis-clear-cluster": "clear",
-    "swarm run": "COMMAND",
-    "validate": "check",
-    "scheduler": "up --tasks",
-    "worker": "app MODULE",
-}
+FOR_DEMO = {"validate": "check", "scheduler": "up --tasks", "worker": "app MODULE"}
 
 
 def named(context: click.Context) -> Named:
     """Return the cluster that the command line has named so far."""
     return context.meta.get(_NAMED_KEY) or Named()
-
-
-def name_demo(context: click.Context) -> None:
-    """Record that the command line names the demo."""
-    context.meta[_NAMED_KEY] = replace(named(context), demo=True)
-
-
-def name_swarm(context: click.Context) -> None:
-    """Record that the command was spelled `swarm VERB`, which means the stack of this directory."""
-    context.meta[_NAMED_KEY] = replace(named(context), swarm=True)
 
 
 def name_stack(context: click.Context, stack: str) -> None:
@@ -60,7 +43,7 @@ def name_stack(context: click.Context, stack: str) -> None:
 
 def _on_demo_option(context: click.Context, _option: click.Parameter, is_given: bool) -> None:
     if is_given:
-        name_demo(context)
+        context.meta[_NAMED_KEY] = replace(named(context), demo=True)
 
 
 def _on_stack_option(context: click.Context, _option: click.Parameter, stack: str | None) -> None:
@@ -97,24 +80,29 @@ def refuse_ignored(context: click.Context, words: list[str]) -> None:
 
     `words` are the arguments that follow the program's own options.
     """
-    path, command = resolved(context, words)
+    path, command = _resolved(context, words)
     if isinstance(command, click.Group) or words[len(path) :] in ([name] for name in context.help_option_names):
         return  # click shows the help, or says what is missing
-    named_cluster = named(context)
-    if path[0] == "swarm":
-        if named_cluster.demo or os.environ.get("TARGET") == "demo":
-            raise not_for_demo(context, path, DEMO_OPTION if named_cluster.demo else "TARGET=demo", words[len(path) :])
-    elif path[0] not in ("demo", "completion") and not _uses_cluster(command):
-        if named_cluster.demo:
-            raise not_for_demo(context, path, DEMO_OPTION)
-        if named_cluster.stack is not None:
-            raise WrongArgument(
-                f"{STACK_OPTION} names a stack, and `{' '.join(path)}` works with this machine's own settings. "
-                f"Nothing was done. If that is what you mean, leave out {STACK_OPTION}"
-            )
+    if path == ["completion"] or any(DEMO_OPTION in parameter.opts for parameter in command.params):
+        return
+    name = " ".join(path)
+    if named(context).demo:
+        choose_shell(DemoTarget())
+        advice = f"See:  {Here.shell.program} --help"
+        if name in FOR_DEMO:
+            advice = f"For the demo, type:  {Here.shell.prefix} {FOR_DEMO[name]}"
+        raise WrongArgument(
+            f"{DEMO_OPTION} names the demo, and `{name}` works with this machine's own settings. Nothing was done. "
+            f"If that is what you mean, leave out {DEMO_OPTION}. {advice}"
+        )
+    if named(context).stack is not None:
+        raise WrongArgument(
+            f"{STACK_OPTION} names a stack, and `{name}` works with this machine's own settings. "
+            f"Nothing was done. If that is what you mean, leave out {STACK_OPTION}"
+        )
 
 
-def resolved(context: click.Context, words: Sequence[str]) -> tuple[list[str], click.Command]:
+def _resolved(context: click.Context, words: Sequence[str]) -> tuple[list[str], click.Command]:
     """Return the leading `words` that name a command or group, and that command or group."""
     path = list[str]()
     command = context.find_root().command
@@ -126,41 +114,3 @@ def resolved(context: click.Context, words: Sequence[str]) -> tuple[list[str], c
         elif word != "--" or not isinstance(command, click.Group):
             break
     return path, command
-
-
-def not_for_demo(
-    context: click.Context, path: Sequence[str], given: str, arguments: Sequence[str] = ()
-) -> WrongArgument:
-    """Return the error for a command that does not work on the demo, with what to type instead.
-
-    `path` is the command's name, word by word. `given` is the option or variable that named the demo. The advice
-    repeats the `arguments` if the demo's command takes the same ones.
-    """
-    choose_shell(DemoTarget())
-    command_name = " ".join(path)
-    quoted_arguments = [shell_word(word) for word in arguments if word != DEMO_OPTION]
-    demo_command = (
-        " ".join(quoted_arguments) if command_name == "swarm run" and quoted_arguments else FOR_DEMO.get(command_name)
-    )
-    if demo_command is None and path[0] == "swarm" and _uses_cluster(resolved(context, path[1:])[1], or_below=True):
-        demo_command = " ".join([*path[1:], *quoted_arguments])
-    actual_target = "the Swarm stack" if path[0] == "swarm" else "this machine's own settings"
-    advice = (
-        f"For the demo, type:  {Here.shell.prefix} {demo_command}"
-        if demo_command
-        else f"See:  {Here.shell.program} --help"
-    )
-    return WrongArgument(
-        f"{given} names the demo, and `{command_name}` works with {actual_target}. Nothing was done. "
-        f"If that is what you mean, leave out {given}. {advice}"
-    )
-
-
-def _uses_cluster(command: click.Command, *, or_below: bool = False) -> bool:
-    """Tell whether the command acts on a cluster of the operator's choice, which shows in its having `--demo`.
-
-    A group counts only with `or_below`, and only if one of its own commands does.
-    """
-    if isinstance(command, click.Group):
-        return or_below and any(_uses_cluster(subcommand) for subcommand in command.commands.values())
-    return any(DEMO_OPTION in parameter.opts for parameter in command.params)

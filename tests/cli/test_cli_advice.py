@@ -121,8 +121,6 @@ def before_arguments(sentence):
 def why_refused(words, *, has_values):
     """What the real command line has against the words; "" if nothing. Values are not checked: they are examples."""
     command, arguments, context = cli, shlex.split(words), click.Context(cli)
-    if arguments[0] in ("swarm", "demo"):
-        return "not the one spelling"
     while isinstance(command, click.Group) and arguments and not arguments[0].startswith("-"):
         name, *arguments = arguments
         if (command := command.get_command(context, name)) is None:

@@ -10,7 +10,7 @@ from tests.cli.cli_bench import Run
 SCREEN_LINES = 35
 
 
-def test_each_job_is_listed_once_and_no_released_spelling(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_job_is_listed_once(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     text = run("--help")[1]
     sections = text[text.index("Set up:") :]
@@ -29,6 +29,14 @@ def test_each_command_has_its_own_help(run: Run, name: str) -> None:
     assert (code, text.split()[:3]) == (0, ["Usage:", "rmqcluster", name])
 
 
-@pytest.mark.parametrize("group", ["swarm", "task", "task definitions", "demo", "bus"])
+@pytest.mark.parametrize("group", ["task", "task definitions", "bus"])
 def test_no_summary_of_a_subcommand_is_cut(run: Run, group: str) -> None:
     assert "..." not in run(*group.split(), "--help")[1].split("Commands:")[1]
+
+
+@pytest.mark.parametrize("line", ["demo down", "swarm down --yes", "--demo swarm purge --yes"])
+def test_there_is_no_group_for_a_kind_of_cluster(run: Run, line: str) -> None:
+    code, out, err = run(*line.split())
+
+    assert (code, out) == (64, "")
+    assert "No such command" in err

@@ -9,7 +9,6 @@ import pytest
 
 import rmqcluster
 from rmqcluster.cli import questions
-from rmqcluster.cli.demo.commands import demo
 from rmqcluster.cli.main import cli
 from rmqcluster.cli.session import command_options
 
@@ -42,14 +41,13 @@ def test_inside_a_stack_it_is_named(bench, run, monkeypatch):
     assert "Cluster: stack staging. Continue?" in run("clear")[2]
 
 
-@pytest.mark.parametrize("words", [("--demo", "asking"), ("asking", "--demo"), ("demo", "asking")], ids=" ".join)
+@pytest.mark.parametrize("words", [("--demo", "asking"), ("asking", "--demo")], ids=" ".join)
 def test_the_demo_is_named_with_its_directory(run, monkeypatch, tmp_path, words):
     def ask(*_, **__):
         questions.confirm("Continue?")
 
     with_session, known = click.command("asking")(command_options()(ask)), cli.get_command
     monkeypatch.setattr(cli, "get_command", lambda at, name: with_session if name == "asking" else known(at, name))
-    monkeypatch.setitem(demo.commands, "asking", click.Command("asking", callback=ask))
 
     assert run(*words)[:2] == (1, f"Cluster: the demo in {tmp_path}/.demo. Continue? [y/N]: ")
 

@@ -74,7 +74,7 @@ def updated(request):
         assert version in demo.run("--version")
         by_hand.move_in()
         apply_definitions(demo)
-        demo.run("demo", "app", *shop.modules, "--secrets", "secrets")
+        demo.run("--demo", "app", *shop.modules, "--secrets", "secrets")
         shop.open(tasks.url_as(demo.state, tasks.APP_USER, released.secret(demo, APP_ROLE)), tasks.url(demo.state))
         python(release, released.settings(demo), "-c", manual.program("# An application, with pika") + released.GIVE_UP)
         export_messages(demo)
@@ -83,7 +83,7 @@ def updated(request):
         assert releases_of_members(demo.state) == [version]
 
         install_this_code(installed)
-        demo.run("demo", "up", "--yes")
+        demo.run("--demo", "up", "--yes")
         assert releases_of_members(demo.state) == [__version__]
         yield UpdatedDemo(demo, installed, shop, by_hand, backup_arguments[0], version)
         assert logs_with_bugs(demo.directory) == []
@@ -99,7 +99,7 @@ def apply_definitions(demo):
     definitions.setdefault("policies", []).append(POLICY)
     definitions.setdefault("global_parameters", []).append(MARK)
     file.write_text(json.dumps(definitions))
-    demo.run("demo", "up", "--yes")
+    demo.run("--demo", "up", "--yes")
 
 
 def export_messages(demo):
@@ -132,9 +132,9 @@ def test_k17_its_interrupted_conversion_is_finished_by_up(updated):
 
 def test_k17_its_applied_definitions_are_remembered(updated):
     """Only the record of what was applied tells a leftover from a policy that was made by hand."""
-    assert "already running" in updated.demo.run("demo", "up")
+    assert "already running" in updated.demo.run("--demo", "up")
     with updated.demo.edited("definitions.json", lambda text: text.replace(json.dumps([POLICY]), "[]")):
-        plan = updated.demo.run("demo", "up", "--plan")
+        plan = updated.demo.run("--demo", "up", "--plan")
 
     assert "leftover: policy /fog brief" in plan
     assert "everything" not in plan

@@ -190,7 +190,7 @@ def test_a_redeploy_lets_a_running_task_finish(shop: Shop, tmp_path: Path) -> No
     task, old, log = shop.start("until_told"), shop.workers(), tmp_path / "said"
     (shop.code / "shop/more.py").write_text(MORE.replace("VERSION = 1", "VERSION = 2"))
     (shop.code / "keys/api_key").write_text("another")
-    command = f"cd {shop.place} && exec {sys.executable} -m rmqcluster swarm app shop.jobs shop.more >{log} 2>&1"
+    command = f"cd {shop.place} && exec {sys.executable} -m rmqcluster app shop.jobs shop.more >{log} 2>&1"
     variables = {"ENV_FILE": str(shop.stack.env_file), "SINGLE_HOST": "1", "RMQCLUSTER_SIZE": "1"}
     log.touch()
 

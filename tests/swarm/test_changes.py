@@ -34,14 +34,14 @@ def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
         assert [row["version"][:3] for row in stack.status()["members"]] == ["4.3"] * 3
         goes_on(ledger)
 
-        print(stack.killed("scale", N="5", host=three, at=": add rabbitmq5", after=10))
+        print(stack.killed("scale", "5", host=three, at=": add rabbitmq5", after=10))
         stack.make("redis-flush")
         print(stack.make("up", host=one))
         assert _members(stack) == list(MEMBERS[:5])
         assert _replicas(stack) == set(MEMBERS[:5])
         goes_on(ledger)
 
-        print(stack.killed("scale", N="3", host=one, at=": move all replicas off", after=10))
+        print(stack.killed("scale", "3", host=one, at=": move all replicas off", after=10))
         print(stack.make("up", host=two))
         assert _members(stack) == list(BROKERS)
         assert _replicas(stack) == set(BROKERS)
@@ -54,7 +54,7 @@ def test_killed_changes_continue_from_another_manager(stack: Stack) -> None:
 
 
 def test_a_stack_grows_again_over_old_volumes(stack: Stack) -> None:
-    print(stack.make("scale", N="5"))
+    print(stack.succeeds("scale", "5", "--yes"))
 
     assert _members(stack) == list(MEMBERS[:5])
     assert "HEALTHY  5 of 5 members serve" in stack.make("status")

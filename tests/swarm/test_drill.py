@@ -1,4 +1,4 @@
-"""`swarm run drill` on one host with one member, whose container a rotation replaces."""
+"""`drill` on one host with one member, whose container a rotation replaces."""
 
 import re
 import signal
@@ -13,7 +13,7 @@ from tests.support.swarm.swarms import Swarm
 from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.timeout(900)
-DRILL = ("-m", "rmqcluster", "swarm", "run", "drill", "--seconds", "900", "--queues", "1", "--publishers", "1")
+DRILL = ("-m", "rmqcluster", "--stack", "fog", "drill", "--seconds", "900", "--queues", "1", "--publishers", "1")
 
 
 @pytest.fixture(scope="module")

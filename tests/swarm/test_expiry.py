@@ -36,7 +36,7 @@ def start_with_short_life(stack: Stack, constant: str) -> None:
     *python, _, _ = stack.command([], stack.directory)
     program = WITH_SHORT_LIFE.format(constant=constant, seconds=LIFE_SECONDS)
     started_at = time.monotonic()
-    result = stack.swarm.manager.run(*python, "-c", program, "swarm", "up", "--yes", seconds=MAKE_SECONDS)
+    result = stack.swarm.manager.run(*python, "-c", program, "up", "--yes", seconds=MAKE_SECONDS)
     print(result.stdout, result.stderr, flush=True)
     if time.monotonic() - started_at > LIFE_SECONDS:
         pytest.skip("the expiry came before the stack had started: raise EXPIRY_SECONDS")

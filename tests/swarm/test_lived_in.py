@@ -65,7 +65,7 @@ def test_its_backup_restores_into_a_blank_stack(stack):
     assert "Hello, Ada" in stack.succeeds("task", "wait", task)
     stack.succeeds("backup", "backup.zip")
 
-    stack.succeeds("clean", "--stack", NAME)
+    stack.succeeds("clean", "--name", NAME)
     stack.succeeds("up", "--yes")
     stack.succeeds("restore", "backup.zip")
 

@@ -33,7 +33,7 @@ class MigrationSite(SwarmSite):
         return done.stdout
 
     def migrating(self, *words):
-        return self.in_background(self.stack.swarm_command(["migrate", *words], self.place), subprocess.Popen.kill)
+        return self.in_background(self.stack.command(["migrate", *words], self.place), subprocess.Popen.kill)
 
     def status(self):
         return self.stack.run_swarm("status").stdout

@@ -48,9 +48,9 @@ def test_all_secrets_rotate_under_load(stack: Stack) -> None:
         certificate, traffic = _certificate(driver), Traffic(driver.servers())
         with validated(driver, traffic) as allowance:
             allowance.restarted.update(driver.nodes())
-            print(stack.killed("rotate", ALL="1", host=two, at=": restarted", after=15))
+            print(stack.killed("rotate", "--all", host=two, at=": restarted", after=15))
             new = stack.secrets()
-            said = stack.make("rotate", ALL="1", host=three)
+            said = stack.succeeds("rotate", "--all", "--yes", host=three)
             print(said)
             assert "continuing the rotation" in said
             assert stack.secrets() == new
@@ -69,23 +69,23 @@ def test_all_secrets_rotate_under_load(stack: Stack) -> None:
 
 def test_a_backup_outlives_the_stack(stack: Stack, tmp_path) -> None:
     file, tasks = str(tmp_path / "fog.zip"), "select id, key, state, result from task order by number"
-    stack.make("submit", NAME="hello", PAYLOAD="Ada")
+    stack.succeeds("task", "submit", "hello", "--wait", "--payload", "Ada")
     with stack.driver() as driver:
         _api(driver, "PUT", "/api/users/by-hand", {"password": "kept-by-its-hash", "tags": "management"})
         _api(driver, "PUT", "/api/permissions/%2Ffog/by-hand", {"configure": "", "write": "", "read": ".*"})
         _api(driver, "PUT", "/api/queues/%2Ffog/by-hand", {"durable": True, "arguments": {"x-queue-type": "quorum"}})
         before = _definitions(driver), stack.sql(tasks)
-    print(stack.make("backup", FILE=file, host=stack.swarm.hosts[1]))
+    print(stack.succeeds("backup", file, host=stack.swarm.hosts[1]))
 
     stack.make("clean", STACK=NAME)
     stack.make("up")
     assert stack.sql(tasks) == ""
-    print(stack.make("restore", FILE=file, host=stack.swarm.hosts[2]))
+    print(stack.succeeds("restore", file, "--yes", host=stack.swarm.hosts[2]))
 
     with stack.driver() as driver:
         assert (_definitions(driver), stack.sql(tasks)) == before
         assert _logs_in(driver, "by-hand", "kept-by-its-hash")
-    assert "Hello, Ada" in stack.make("submit", NAME="hello", PAYLOAD="Ada")
+    assert "Hello, Ada" in stack.succeeds("task", "submit", "hello", "--wait", "--payload", "Ada")
 
 
 def _accepted(stack: Stack, driver, secrets: dict[str, str]) -> list[str]:

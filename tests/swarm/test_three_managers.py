@@ -131,7 +131,7 @@ def _host_of(stack: Stack, name: str) -> Host:
 
 def _is_replaced(stack: Stack, name: str) -> bool:
     """No while something else is done: whoever types it is told to try again."""
-    done = stack.run_inside("replace", name, "--yes")
+    done = stack.run_swarm("replace", name, "--yes")
     print(done.stdout, done.stderr)
     assert done.returncode in (0, ExitCode.TRY_AGAIN), done.stderr
     return done.returncode == 0

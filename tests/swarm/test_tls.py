@@ -103,16 +103,16 @@ def test_then_the_plain_ports_close(operator: Operator) -> None:
     assert "[an outage]" in operator.up("1")
 
     assert operator.open_plain_ports() == []
-    assert "no encryption" in operator("cli", "postgres", "--", "-d", "sslmode=disable", "-c", "select 1", fails=True)
+    assert "no encryption" in operator("shell", "postgres", "--", "-d", "sslmode=disable", "-c", "select 1", fails=True)
     operator.assert_task_runs()
     assert "up to date" in operator.up("1")
 
 
 def test_the_tools_speak_tls(operator: Operator) -> None:
-    assert "PONG" in operator("cli", "redis", "--", "ping")
-    assert "TLSv1" in operator("cli", "postgres", "--", "-c", "select version from pg_stat_ssl")
+    assert "PONG" in operator("shell", "redis", "--", "ping")
+    assert "TLSv1" in operator("shell", "postgres", "--", "-c", "select version from pg_stat_ssl")
     assert "tasks.normal" in operator("show", "rabbitmq")
-    assert "rabbit@rabbitmq3" in operator("cli", "rabbitmq", "--", "rabbitmqctl", "cluster_status")
+    assert "rabbit@rabbitmq3" in operator("shell", "rabbitmq", "--", "rabbitmqctl", "cluster_status")
 
 
 def test_published_ports_are_verified_by_the_hosts_address(operator: Operator) -> None:
@@ -142,20 +142,31 @@ def public(undeployed: Operator) -> PublicCa:
 @pytest.mark.usefixtures("public")
 def test_a_new_stack_starts_without_plain_ports_and_replicates_streams(undeployed: Operator) -> None:
     operator, queue = undeployed, "queues/%2Ffog/log"
-    operator("clean", "--stack", NAME)
+    operator("clean", "--name", NAME)
     plugins = operator.directory / "enabled_plugins"
     plugins.write_text(plugins.read_text().replace("[", "[rabbitmq_stream,"))
 
     assert "change 1 of 2" not in operator.up("1")
     assert operator.open_plain_ports() == []
-    assert "no encryption" in operator("cli", "postgres", "--", "-d", "sslmode=disable", "-c", "select 1", fails=True)
-    assert "rabbit@rabbitmq3" in operator("cli", "rabbitmq", "--", "rabbitmqctl", "cluster_status")
+    assert "no encryption" in operator("shell", "postgres", "--", "-d", "sslmode=disable", "-c", "select 1", fails=True)
+    assert "rabbit@rabbitmq3" in operator("shell", "rabbitmq", "--", "rabbitmqctl", "cluster_status")
     operator.assert_task_runs()
     operator.shake_hands(5552)
     operator.api("PUT", queue, {"durable": True, "arguments": {"x-queue-type": "stream"}})
     message = {"routing_key": "log", "payload": "x", "payload_encoding": "string", "properties": {}}
     assert operator.api("POST", "exchanges/%2Ffog/amq.default/publish", message) == {"routed": True}
-    status = ("cli", "rabbitmq", "--", "rabbitmq-streams", "stream_status", "-p", "/fog", "log", "--formatter", "json")
+    status = (
+        "shell",
+        "rabbitmq",
+        "--",
+        "rabbitmq-streams",
+        "stream_status",
+        "-p",
+        "/fog",
+        "log",
+        "--formatter",
+        "json",
+    )
     wait_until(lambda: len(re.findall(r'"offset": ?0', operator(*status))) == 3, 45, "each replica has the message")
 
 

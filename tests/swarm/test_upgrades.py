@@ -47,7 +47,7 @@ def test_an_invalid_configuration_is_refused(stack: Stack, tmp_path: Path) -> No
 def test_an_upgrade_waits_for_finalize_and_has_no_way_back(stack: Stack) -> None:
     with stack.under_load(restarts=BROKERS):
         stack.choose_series("4.2")
-        plan = stack.make("plan")
+        plan = stack.succeeds("up", "--plan")
         said = stack.make("up")
         print(said)
         stack.choose_series("4.1")
@@ -55,7 +55,7 @@ def test_an_upgrade_waits_for_finalize_and_has_no_way_back(stack: Stack) -> None
         stack.choose_series("4.3")
         too_early = _refused(stack)
         stack.choose_series("4.2")
-        print(stack.make("finalize"))
+        print(stack.succeeds("finalize", "--yes"))
 
     assert re.search(r"^RabbitMQ: 4\.1\.\d+ -> 4\.2\.\d+$", plan, re.M)
     assert sorted(restarted(said)) == list(BROKERS)

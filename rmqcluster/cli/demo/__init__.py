@@ -1,1 +1,1 @@
-"""The commands' work on the demo, and their older spellings `rmqcluster demo VERB`."""
+"""The commands' work on the demo."""

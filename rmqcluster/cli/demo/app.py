@@ -3,14 +3,11 @@
 from pathlib import Path
 from shlex import quote
 
-import click
-
 from rmqcluster.base.commands import DemoCommand
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.cli import connecting
-from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, echo_environment, say_left_out
+from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
 from rmqcluster.cli.connecting import ClientAccess
-from rmqcluster.cli.rollout import app_options
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.deploy.demo import acts, change, layout, proxy, state, tasks, upgrade
 from rmqcluster.deploy.demo.app import deploy
@@ -31,24 +28,6 @@ def run_app(modules: tuple[str, ...], source: str | None, secrets: str | None, e
         )
     tasks.await_app_role(demo)
     say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({DemoCommand("env")})"')
-
-
-@click.command()
-@app_options
-def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None) -> None:
-    """Run the @task functions of your modules on the demo's workers; repeat it after an edit.
-
-    The workers get a copy of the code, without hidden files, virtual environments, secrets, keys, backups and what
-    .dockerignore excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and
-    the modules import. Without MODULE, tasks are found in Django's installed apps.
-    """
-    run_app(modules, source, secrets, env_file)
-
-
-@click.command()
-def env() -> None:
-    """Print an application's settings as shell commands: eval "$(rmqcluster --demo env)"."""
-    echo_environment(environment(), as_json=False)
 
 
 def environment() -> AppEnvironment:

@@ -1,14 +1,7 @@
-"""The commands for the demo, which is a real cluster with Redis on this machine, without containers.
-
-The click commands here are the older spellings, `rmqcluster demo VERB`. The current ones in `cli/lifecycle` call the
-same functions, such as `bring_up`, when their target is the demo.
-"""
+"""The commands' work on the demo, which is a real cluster with Redis on this machine, without containers."""
 
 import os
-import sys
 from dataclasses import replace
-from pathlib import Path
-from typing import Any
 
 import click
 
@@ -20,9 +13,7 @@ from rmqcluster.base.steps import to_paste
 from rmqcluster.cli import connecting
 from rmqcluster.cli.demo import app as demo_app
 from rmqcluster.cli.demo import changes as demo_rollout
-from rmqcluster.cli.demo.dev import dev
-from rmqcluster.cli.named_cluster import current_target, name_demo
-from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options, size_of, up_options
+from rmqcluster.cli.rollout import PlanOptions, size_of
 from rmqcluster.cli.session import F
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.watch.status import status as cluster_status
@@ -32,27 +23,6 @@ from rmqcluster.deploy.demo.state import HOST, DemoState
 from rmqcluster.errors import ExitCode, WrongArgument
 
 HEALTHY_SECONDS = 30.0  # how long to wait for a healthy cluster before its status is printed anyway
-
-
-@click.group("demo")
-@click.option(
-    "--dir",
-    "directory",
-    type=click.Path(path_type=Path),
-    help=f"Keep the demo in this directory. The default is ${layout.DIRECTORY_VARIABLE}, or else "
-    f"{layout.DEFAULT_DIRECTORY} in the current directory.",
-)
-def demo(directory: Path | None) -> None:
-    """A real cluster and Redis on this machine, without containers."""
-    if directory is not None:
-        os.environ[layout.DIRECTORY_VARIABLE] = str(directory)
-    name_demo(click.get_current_context())
-    current_target()
-
-
-demo.add_command(demo_app.app)
-demo.add_command(demo_app.env)
-demo.add_command(dev)
 
 
 _SHAPE_OPTIONS = (
@@ -123,38 +93,11 @@ def requested(
     return DemoRequest(size, rabbitmq, with_tasks, tls=tls_mode, quorum_vhosts=vhost_list, settings=settings)
 
 
-@demo.command()
-@shape_options
-@up_options
-def up(options: PlanOptions, **shape: Any) -> int:
-    """Form the cluster, start its missing parts, or roll out what has changed.
-
-    Edit rabbitmq.conf, definitions.json or enabled_plugins in the demo's directory, or name another size or RabbitMQ.
-    An interrupted change continues when this runs again.
-    """
-    return bring_up(requested(**shape), options)
-
-
-@demo.command()
-@click.argument("size", metavar="1|3|5|7")
-@plan_options
-def scale(size: str, options: PlanOptions) -> int:
-    """Add or remove members; the same as `up --nodes` on an existing demo."""
-    return resize(size, options)
-
-
 def resize(size: str, options: PlanOptions) -> int:
     """Grow or shrink the existing demo to `size` members, and return the exit code."""
     request = DemoRequest(size_of(size))
     state.load(layout.default_directory())  # raises if there is no demo
     return bring_up(request, options)
-
-
-@demo.command()
-@plan_options
-def restart(options: PlanOptions) -> int:
-    """Restart the members as they are, one after the other, each when the last has caught up."""
-    return restart_members(options)
 
 
 def restart_members(options: PlanOptions) -> int:
@@ -168,14 +111,6 @@ def restart_members(options: PlanOptions) -> int:
     with acts.exclusive(demo_path):
         demo_rollout.restart(demo_path, options)
     return _status(as_json=False)
-
-
-@demo.command()
-@rotation_options
-@plan_options
-def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
-    """Replace secrets while it serves: cookie, accounts, redis, postgres, http-token, certificates, or one variable."""
-    return rotate_secrets(names, everything, options)
 
 
 def rotate_secrets(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
@@ -240,21 +175,6 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
     return code
 
 
-@demo.command()
-@click.option("--json", "as_json", is_flag=True, help="Print the status as JSON.")
-def status(as_json: bool) -> None:
-    """Show verdict, members, NEXT and DO; the exit code is the verdict's."""
-    state.load(layout.default_directory())  # raises if there is no demo
-    sys.exit(_status(as_json))
-
-
-@demo.command()
-@click.argument("node", default="")
-def kill(node: str) -> None:
-    """SIGKILL the supervisor and the broker of NODE, and wait until the others have noticed."""
-    kill_member(node)
-
-
 def kill_member(node: str) -> None:
     """Kill a member's supervisor and broker, wait until the others have noticed, and suggest what to type next."""
     demo_path = layout.default_directory()
@@ -264,28 +184,12 @@ def kill_member(node: str) -> None:
     say(to_paste("Bring it back", str(DemoCommand(f"start {acts.node_number(node)}"))))
 
 
-@demo.command()
-@click.argument("node", default="")
-def start(node: str) -> None:
-    """Start a killed NODE again and wait until it is a member."""
-    start_member(node)
-
-
 def start_member(node: str) -> None:
     """Start a member, wait until it is back in the cluster, and print the status."""
     demo_path = layout.default_directory()
     with waiting_for("the member", say) as progress:
         demo_state = acts.start_or_await(demo_path, acts.node_number(node), progress)
     _settled_status(demo_state)
-
-
-@demo.command()
-def down() -> None:
-    """Stop everything that the demo started and remove its data."""
-    demo_path = layout.default_directory()
-    with acts.exclusive(demo_path), waiting_for("the end of all processes", say) as progress:
-        acts.down(demo_path, progress)
-    say("The demo is gone: nothing of it runs, its data is removed.")
 
 
 def _settled_status(demo_state: DemoState) -> int:

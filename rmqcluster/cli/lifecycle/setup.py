@@ -228,7 +228,7 @@ def _check_stack(stack: "StackTarget", before_build: bool) -> CheckResult:
     from rmqcluster.cli.swarm import changes
 
     try:
-        return changes.examine(stack, before_build=before_build)[0]
+        return changes.examine(stack, before_build=before_build)
     except ConfigurationError as error:
         return CheckResult(problems=[line.strip() for line in str(error).splitlines()])
 

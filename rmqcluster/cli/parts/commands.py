@@ -9,21 +9,24 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from rmqcluster.base.commands import STATUS
+from rmqcluster.base.commands import STATUS, Command
 from rmqcluster.cli import over_ssh
+from rmqcluster.cli.lifecycle.refusals import as_stack, not_for
 from rmqcluster.cli.parts import local
 from rmqcluster.cli.parts.facts import PARTS
 from rmqcluster.cli.session import target_options
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.targets.base import ClusterTarget
-from rmqcluster.operate.targets.local import LocalTarget
+from rmqcluster.operate.targets.local import DemoTarget, LocalTarget
 from rmqcluster.operate.targets.over_ssh import SshTarget
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
 
 part_argument = click.argument("part", type=click.Choice(PARTS))
+database_option = click.option("--name", default="", help="Act on this database. The default is POSTGRES_DB.")
+yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 @click.command()
@@ -73,3 +76,53 @@ def ui(target: ClusterTarget) -> int:
     if consoles and os.environ.get("DISPLAY"):
         click.launch(consoles[0].split()[1])  # each line has a member's name, and then its URL
     return int(ExitCode.OK if consoles else ExitCode.UNAVAILABLE)
+
+
+@click.command()
+@target_options()
+def debug(target: ClusterTarget) -> None:
+    """Show all that helps to find a fault in a stack: Swarm's errors, doctor, explain and each service's last lines."""
+    stack = _only_stack(target, "doctor")
+    from rmqcluster.cli.swarm import parts
+
+    parts.debug(stack)
+
+
+@click.command("redis-flush")
+@yes_option
+@target_options()
+def redis_flush(target: ClusterTarget, yes: bool) -> int:
+    """Empty a stack's Redis. The brokers keep running and write their coordination keys again."""
+    stack = _only_stack(target, "shell redis")
+    from rmqcluster.cli.swarm import parts
+
+    return parts.flush_redis(stack, yes=yes)
+
+
+@click.command("postgres-create-db")
+@database_option
+@target_options()
+def postgres_create_db(target: ClusterTarget, name: str) -> int:
+    """Create a database in a stack's PostgreSQL."""
+    stack = _only_stack(target, "shell postgres")
+    from rmqcluster.cli.swarm import parts
+
+    return parts.create_database(stack, name)
+
+
+@click.command("postgres-drop-db")
+@database_option
+@yes_option
+@target_options()
+def postgres_drop_db(target: ClusterTarget, name: str, yes: bool) -> int:
+    """Delete a database of a stack's PostgreSQL, with everything in it."""
+    stack = _only_stack(target, "shell postgres")
+    from rmqcluster.cli.swarm import parts
+
+    return parts.drop_database(stack, name, yes=yes)
+
+
+def _only_stack(target: ClusterTarget, instead: str) -> "StackTarget":
+    if isinstance(target, DemoTarget):
+        raise not_for(target, f"Type:  {Command(instead)}")
+    return as_stack(target, f"type:  {Command(instead)}")

@@ -1,1 +1,1 @@
-"""The commands' work on a stack, and their older spellings `rmqcluster swarm VERB`."""
+"""The commands' work on a stack. Importing these modules needs Docker's SDK."""

@@ -1,10 +1,7 @@
 """Checks a stack, and changes it while it serves: `check`, `up`, `scale`, `app` and `restart`.
 
-The click commands here are the older spellings, `rmqcluster swarm VERB`. The current ones in `cli/lifecycle` call the
-same functions, of which `roll_out` is the main one. `swarm finalize`, `convert` and `adopt` only pass their arguments
-to the command of that name inside the stack.
-
-A *project* is the stack's directory with its variables, and `Inside` runs programs in the stack's containers.
+`roll_out` is the main function. A *project* is the stack's directory with its variables, and `Inside` runs programs in
+the stack's containers.
 """
 
 import os
@@ -12,19 +9,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-import click
-
 from rmqcluster.base.commands import ADOPT, STATUS, UP, Command
 from rmqcluster.base.config.table import SIZE
 from rmqcluster.base.steps import to_paste
 from rmqcluster.cli import rollout
-from rmqcluster.cli.forwarding import forward
-from rmqcluster.cli.named_cluster import DEMO_OPTION, STACK_OPTION, resolved
-from rmqcluster.cli.rollout import PlanOptions, plan_options
+from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.swarm import addresses, group, host_labels
-from rmqcluster.cli.swarm.group import ask, place, say_health, stack_target, swarm
-from rmqcluster.cli.swarm.passing import PassingCommand
+from rmqcluster.cli.swarm.group import ask, place, say_health
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.rollout import transient
@@ -68,21 +60,8 @@ ADOPTION_PENDING = (
 )
 
 
-@swarm.command("check")
-@click.option("--before-build", is_flag=True, help="Do not check the images, because they have not been built yet.")
-def check(before_build: bool) -> None:
-    """Report what is missing or invalid before `up`, with the command that fixes it."""
-    result, service_count = examine(stack_target(), before_build=before_build)
-    for line in result.warnings:
-        say(f"warning: {line}", err=True)
-    if result.problems:
-        raise ConfigurationError("\n".join(["not ready:", *(f"  {line}" for line in result.problems)]))
-    checked_things = "Swarm, labels, secrets" if before_build else "Swarm, labels, secrets and images"
-    say(f"ready: {checked_things} are there ({service_count} services)")
-
-
-def examine(target: StackTarget, *, before_build: bool) -> tuple[CheckResult, int]:
-    """Check the stack's files, Swarm and images, and return the result and the number of services.
+def examine(target: StackTarget, *, before_build: bool) -> CheckResult:
+    """Check the stack's files, Swarm and images, and return the result.
 
     `before_build` leaves out all that needs an image. Raises ConfigurationError for a problem that keeps the files from
     being checked.
@@ -92,29 +71,12 @@ def examine(target: StackTarget, *, before_build: bool) -> tuple[CheckResult, in
         if before_build:
             stack = up.check(stack_project, inside.engine)
             findings = validation.without_image(stack_project, stack)
-            return CheckResult(None, findings.problems, findings.warnings), len(stack["services"])
+            return CheckResult(None, findings.problems, findings.warnings)
         prepared = up.prepare(stack_project, inside.engine)
         findings = validation.validate(inside.engine, prepared.stack, stack_project.directory)
         app_definitions.of_stack(prepared, inside.engine)  # called only for the errors that it raises
         warnings = (*image_changes.unbuilt(prepared.member_image, stack_project.variables), *findings.warnings)
-        return CheckResult(prepared.version, findings.problems, warnings), len(prepared.stack["services"])
-
-
-@swarm.command("up")
-@rollout.reuse_secrets_option
-@rollout.reclaim_volumes_option
-@rollout.up_options
-def up_command(options: PlanOptions, reuse_secrets: bool, reclaim_volumes: bool) -> int:
-    """Deploy the stack, or roll out what has changed, one member at a time. Run it again if it is interrupted."""
-    return roll_out(stack_target(), replace(options, reuse_secrets=reuse_secrets, reclaim_volumes=reclaim_volumes), {})
-
-
-@swarm.command("scale")
-@click.argument("size", metavar="N")
-@plan_options
-def scale(size: str, options: PlanOptions) -> int:
-    """Grow or shrink to 1, 3, 5 or 7 members: sets RMQCLUSTER_SIZE in .env, and runs `up`."""
-    return resize(stack_target(), size, options)
+        return CheckResult(prepared.version, findings.problems, warnings)
 
 
 def resize(target: StackTarget, size: str, options: PlanOptions) -> int:
@@ -124,20 +86,6 @@ def resize(target: StackTarget, size: str, options: PlanOptions) -> int:
     if os.environ.get(SIZE.name, new_size) != new_size:
         raise ConfigurationError(f"{SIZE.name} is set in the environment, where it wins over {dotenv}. Unset it")
     return roll_out(target, options, {SIZE.name: new_size}, lambda: environment.set_value(dotenv, SIZE.name, new_size))
-
-
-@swarm.command("app")
-@rollout.app_options
-@rollout.consent_option
-def app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None, yes: bool) -> int:
-    """Run the @task functions of your modules on the workers: builds their image, and runs `up`.
-
-    The image gets the code, without hidden files, virtual environments, secrets, keys, backups and what .dockerignore
-    excludes; paths in .rmqcluster-include are added. Nothing changes unless the requirements install and the modules
-    import. The choice is kept in .env; repeat the command after an edit.
-    Without MODULE, tasks are found in Django's installed apps.
-    """
-    return run_app(stack_target(), modules, source, secrets, env_file, yes=yes)
 
 
 def run_app(
@@ -229,7 +177,7 @@ def roll_out(
             agreed()
             platform.guard()  # raises if this command has lost the stack's lock
             replaced_secrets.record(inside.engine, inside.stack, secret_history)
-            group.keep_from_git()
+            group.keep_from_git(target.directory)
             publishing.record(dotenv, stack_project.variables, say)
             if options.reclaim_volumes:
                 environment.set_values(dotenv, reclaimed)
@@ -244,7 +192,7 @@ def roll_out(
                 app_definitions.apply(inside, prepared.project, definitions, say)
             with waiting_for("the old workers", say) as progress:
                 drain.await_drained(inside, progress)
-        code = _say_outcome(inside, plan, survey)
+        code = _say_outcome(inside, target.project.has_tasks, plan, survey)
         _say_addresses(inside, prepared.project, survey.adopting)
         return max(code, rollout.report_drift(plan, options))
 
@@ -285,7 +233,7 @@ def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
     confirm(Question(f"Put back what was rotated out ({', '.join(names)})?", refusal), RunOptions(yes=options.yes))
 
 
-def _say_outcome(inside: Inside, plan: RolloutPlan, survey: Survey) -> int:
+def _say_outcome(inside: Inside, has_tasks: bool, plan: RolloutPlan, survey: Survey) -> int:
     """Print the health report after this plan, and the reasons if the cluster is degraded. Return the exit code.
 
     The health report has no line for queues or alarms, so on its own it may not explain its exit code. The rollout has
@@ -293,18 +241,13 @@ def _say_outcome(inside: Inside, plan: RolloutPlan, survey: Survey) -> int:
     """
     may_have_filled = bool(survey.full_queues) and may_fill_queues(plan)
     settle_seconds = SETTLE_SECONDS if plan.steps and not (survey.adopting or may_have_filled) else 0.0
-    code = say_health(inside, settle_seconds, ignore_full_queues=bool(survey.full_queues) and not may_have_filled)
+    code = say_health(
+        inside, has_tasks, settle_seconds, ignore_full_queues=bool(survey.full_queues) and not may_have_filled
+    )
     if code == ExitCode.DEGRADED and (reasons := (inside.status() or {}).get("reasons")):
         say("\n".join(["", "The cluster is degraded:", *(f"  {reason}" for reason in reasons)]))
         say(to_paste("See what to do", str(STATUS)))
     return code
-
-
-@swarm.command("restart")
-@plan_options
-def restart(options: PlanOptions) -> int:
-    """Restart the members one at a time, without applying any edit."""
-    return restart_members(stack_target(), options)
 
 
 def restart_members(target: StackTarget, options: PlanOptions) -> int:
@@ -329,54 +272,13 @@ def restart_members(target: StackTarget, options: PlanOptions) -> int:
             request_restart(platform)
             rollout.follow(platform, plan, str(RESTART), "the brokers", yes=options.yes)
             survey = Observer(platform).survey()
-        return _say_outcome(inside, plan, survey)
+        return _say_outcome(inside, target.project.has_tasks, plan, survey)
 
 
 def stop_losses(target: StackTarget) -> list[str]:
     """Return a line for each queue that would lose transient messages if the stack stopped now."""
     with stack_platform(target.inside, None, "", say) as platform:
         return Observer(platform).stop_losses()
-
-
-class _Alias(PassingCommand):
-    """A `swarm` command that passes its arguments to the top-level command of the same name, and lists its options."""
-
-    def format_options(self, context: click.Context, formatter: click.HelpFormatter) -> None:
-        _, command = resolved(context, [str(self.name)])
-        options = (
-            option for option in command.get_params(context) if not {DEMO_OPTION, STACK_OPTION} & set(option.opts)
-        )
-        with formatter.section("Options"):
-            formatter.write_dl([record for option in options if (record := option.get_help_record(context))])
-
-
-def _pass_on(*arguments: str) -> int:
-    """Run `rmqcluster` with these arguments inside the stack, and return its exit code."""
-    target = stack_target()
-    with place(target) as inside:
-        deployed_members(inside)  # raises if the stack has none
-        return forward(target, arguments)
-
-
-@swarm.command("finalize", cls=_Alias)
-@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
-def finalize(arguments: tuple[str, ...]) -> int:
-    """End an upgrade: `rmqcluster finalize` with its options, inside the stack."""
-    return _pass_on("finalize", *arguments)
-
-
-@swarm.command("convert", cls=_Alias)
-@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
-def convert(arguments: tuple[str, ...]) -> int:
-    """Turn classic queues into quorum queues: `rmqcluster convert` with its options, inside the stack."""
-    return _pass_on("convert", *arguments)
-
-
-@swarm.command("adopt", cls=_Alias)
-@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
-def adopt(arguments: tuple[str, ...]) -> int:
-    """Take over a cluster that was made by hand: `rmqcluster adopt` with its options, inside the stack."""
-    return _pass_on("adopt", *arguments)
 
 
 def _where(inside: Inside) -> str:

@@ -1,7 +1,4 @@
-"""`rmqcluster swarm init`, `build` and `haproxy`, which let a stack be set up without a checkout of the repository.
-
-These are older spellings. The current `init`, in `cli/lifecycle/setup.py`, calls `write_files` too.
-"""
+"""`init`, which lets a stack be set up without a checkout of the repository."""
 
 import os
 from collections.abc import Mapping
@@ -10,19 +7,10 @@ from pathlib import Path
 import click
 
 from rmqcluster.base.commands import shell_word
-from rmqcluster.broker.conf.haproxy import configuration
-from rmqcluster.cli.swarm.group import project_here, stack_target, swarm, write_env
+from rmqcluster.cli.swarm.group import write_env
 from rmqcluster.deploy.swarm.project import directory, environment, gitignore, init_choices, without_tasks
-from rmqcluster.deploy.swarm.project.wanted import COMPOSE, dotenv
+from rmqcluster.deploy.swarm.project.wanted import dotenv
 from rmqcluster.errors import OperationRefused
-
-
-@swarm.command("init")
-@click.argument("place", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
-@click.option("--overwrite", is_flag=True, help="Also replace files that you have changed. .env is never replaced.")
-def init(place: Path, overwrite: bool) -> None:
-    """Write the stack's files, .env and .gitignore into DIR, to run the other commands there. Edits are kept."""
-    write_files(place, overwrite=overwrite)
 
 
 def write_files(place: Path, *, overwrite: bool, choices: Mapping[str, str] | None = None) -> None:
@@ -64,19 +52,3 @@ def _refuse_change(path: Path, choices: Mapping[str, str]) -> None:
         raise OperationRefused(
             f"{path} exists, and init never changes its settings. Nothing was done. Set {lines} in it yourself"
         )
-
-
-@swarm.command("build")
-def build() -> int:
-    """Build the members' image, with TASKS=1 the schedulers', and that of `app`. The first build takes minutes."""
-    target = stack_target()
-    return directory.build(target.directory, target.dotenv)
-
-
-@swarm.command("haproxy")
-def haproxy() -> None:
-    """Print a configuration for HAProxy in front of the members, as many as RMQCLUSTER_SIZE says."""
-    project = project_here()
-    has_files = (project.directory / COMPOSE).exists()
-    setup = project.proxy_setup() if has_files else directory.usual_proxy(project.size, project.wanted_tls)
-    click.echo(configuration(setup), nl=False)

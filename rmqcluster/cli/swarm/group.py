@@ -1,66 +1,42 @@
-"""The group `rmqcluster swarm`, some of its commands, and the helpers that all commands for a stack share.
+"""The helpers that all commands for a stack share.
 
-`swarm VERB` is an older spelling, which the make targets use. It works on any manager of the Swarm. A `Project` is the
-stack's directory with its variables, and `Inside` runs programs in the stack's containers.
+A `Project` is the stack's directory with its variables, and `Inside` runs programs in the stack's containers.
 """
 
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
-from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
-from rmqcluster.base.commands import BUILD_UP, UP, shell_word
+from rmqcluster.base.commands import BUILD_UP, shell_word
 from rmqcluster.base.text import Say
-from rmqcluster.cli.named_cluster import current_target, name_swarm
-from rmqcluster.cli.runner import Question, RunOptions, TypedName, confirm
+from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.shell import choose_shell
-from rmqcluster.cli.terminal import ended_in_order, say, waiting_for, watch
-from rmqcluster.cli.watch.status import status
+from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.deploy import acts, ownership, replaced_secrets, rotation, up
-from rmqcluster.deploy.swarm.deploy.health import health_report, settled_health
+from rmqcluster.deploy.swarm.deploy.health import settled_health
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.project import environment, gitignore
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.wiring import APP_PASS
-from rmqcluster.errors import ExitCode
-from rmqcluster.operate.targets.choice import Endpoint, Named, chosen
+from rmqcluster.operate.targets.choice import this_stack
 from rmqcluster.operate.targets.opening import open_target
 from rmqcluster.operate.targets.stack import StackTarget
 
-if TYPE_CHECKING:
-    from rmqcluster.cli.drawing import Part
-
-REFRESH_SECONDS = 5.0
-
-
-def stack_target() -> StackTarget:
-    """Return the target of the running command, which has to be a stack."""
-    target = current_target()
-    assert isinstance(target, StackTarget), "the group has named a stack"
-    return target
-
 
 @contextmanager
-def place(target: StackTarget | None = None) -> Iterator[Inside]:
+def place(target: StackTarget) -> Iterator[Inside]:
     """Open a stack through this host's Docker engine, yield its `Inside`, and close it afterwards.
 
-    The default is the stack of the running command. SIGTERM and SIGHUP raise SystemExit meanwhile, so that temporary
-    containers are removed.
+    SIGTERM and SIGHUP raise SystemExit meanwhile, so that temporary containers are removed.
     """
-    with ended_in_order(), target or stack_target() as open_stack:
+    with ended_in_order(), target as open_stack:
         yield open_stack.inside
-
-
-def project_here() -> Project:
-    """Return the project of the running command's stack."""
-    return stack_target().project
 
 
 def project_to_deploy(directory: Path) -> Project:
@@ -92,28 +68,12 @@ def ask(question: str, *, yes: bool) -> None:
     confirm(Question(question), RunOptions(yes=yes))
 
 
-yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-
-
-@click.group("swarm")
-def swarm() -> None:
-    """Deploy and manage the stack on Docker Swarm. Run it in the stack's directory, on any manager."""
-    name_swarm(click.get_current_context())
-
-
-@swarm.command("env")
-def env() -> None:
-    """Write .env from .env.example, with strong random secrets; to an existing one, add missing secrets."""
-    write_env(stack_target().directory)
-    keep_from_git()
-
-
-def keep_from_git() -> None:
+def keep_from_git(directory: Path) -> None:
     """Add what is missing to the stack's `.gitignore`.
 
     This is reported on standard error, because the command's output may be JSON.
     """
-    for line in gitignore.protect(stack_target().directory, os.environ):
+    for line in gitignore.protect(directory, os.environ):
         say(line, err=True)
 
 
@@ -134,14 +94,8 @@ def write_env(directory: Path, choices: Mapping[str, str] | None = None) -> None
     say(f"{path} is written (mode 600), with random values for {', '.join(names)}")
     change_directory = "" if directory.resolve() == Path.cwd() else f"cd {shell_word(str(directory))} && "
     # Spell the suggested command as it has to be typed in that directory.
-    choose_shell(open_target(chosen(Named(swarm=True), Endpoint.REDIS, directory, os.environ)))
+    choose_shell(open_target(this_stack(directory, os.environ)))
     say(f"Check it, then: {change_directory}{BUILD_UP}")
-
-
-@swarm.command("render")
-def render() -> None:
-    """Print the stack file as `up` deploys it, for docker stack deploy by hand."""
-    print_stack_file(stack_target())
 
 
 def print_stack_file(target: StackTarget) -> None:
@@ -150,23 +104,6 @@ def print_stack_file(target: StackTarget) -> None:
     with place(target) as inside:
         prepared = up.prepare(project.find(directory, os.environ), inside.engine)
         click.echo(stack_file.text(stack_file.absolute(prepared.deployable(prepared.stack), directory)))
-
-
-@swarm.command("down")
-@yes_option
-def down(yes: bool) -> None:
-    """Remove the stack's services, network, configs and secrets; its volumes stay."""
-    target = stack_target()
-    with place(target) as inside:
-        if not acts.is_there(inside.engine, inside.stack):
-            say(f"stack {inside.stack} is not deployed: there is nothing to stop")
-            return
-        target.require_ownership(inside.engine)
-        warn_of_unfinished_rotation(target)
-        warn_of_guests(target)
-        ask(f"This stops stack {inside.stack}; its data stays. Continue?", yes=yes)
-        acts.down(inside.engine, inside.stack, say)
-        say(f"stack {inside.stack} is down; its volumes are kept. Back: {UP}")
 
 
 def warn_of_guests(target: StackTarget) -> None:
@@ -182,24 +119,6 @@ def warn_of_unfinished_rotation(target: StackTarget) -> None:
     """Warn if a rotation has left a file of previous secrets, which the volumes may still need."""
     if target.has_directory and (previous_secrets := rotation.previous(target.dotenv)).exists():
         say(f"warning: a rotation is unfinished, so the volumes may need the secrets in {previous_secrets}", err=True)
-
-
-@swarm.command("clean")
-@click.option("--stack", "typed", help="Confirm without a question, by giving the stack's name.")
-def clean(typed: str | None) -> int:
-    """Remove the stack and its volumes on all hosts: every message and every row is lost."""
-    target = stack_target()
-    with place(target) as inside:
-        target.require_ownership(inside.engine, of_volumes=True)
-        if typed is None:
-            say(
-                f"This removes stack {inside.stack} and ALL ITS DATA on all hosts: queues, messages, Redis, PostgreSQL."
-            )
-        confirm(TypedName("Type the stack's name to continue", inside.stack, typed, "--stack NAME"), RunOptions())
-        if not remove_with_data(target, say):
-            return int(ExitCode.DEGRADED)
-        say(f"nothing of stack {inside.stack} is left")
-        return 0
 
 
 def remove_with_data(target: StackTarget, progress: Say) -> bool:
@@ -219,34 +138,14 @@ def remove_with_data(target: StackTarget, progress: Say) -> bool:
     return True
 
 
-swarm.add_command(status)
-
-
-@swarm.command("health")
-@click.option(
-    "--watch", "again", is_flag=True, help=f"Refresh the output every {REFRESH_SECONDS:g} s until you press Ctrl-C."
-)
-def health(again: bool) -> int:
-    """Show one line of health for each service, reachable or not."""
-    with place() as inside:
-        if not again:
-            return say_health(inside)
-
-        def refresh() -> tuple[int, list["Part"]]:
-            code, text = health_report(inside, project_here().has_tasks)
-            return code, [f"{datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", text]
-
-        return watch(refresh, REFRESH_SECONDS)
-
-
-def say_health(here: Inside, settle_seconds: float = 0.0, *, ignore_full_queues: bool = False) -> int:
+def say_health(
+    inside: Inside, has_tasks: bool, settle_seconds: float = 0.0, *, ignore_full_queues: bool = False
+) -> int:
     """Print the health report, and return its exit code.
 
     A degraded cluster gets `settle_seconds` to become healthy, and only the last report is printed.
     """
     with waiting_for("a healthy cluster", say) if settle_seconds else nullcontext():
-        code, text = settled_health(
-            here, project_here().has_tasks, settle_seconds, ignore_full_queues=ignore_full_queues
-        )
+        code, text = settled_health(inside, has_tasks, settle_seconds, ignore_full_queues=ignore_full_queues)
     say(text)
     return code

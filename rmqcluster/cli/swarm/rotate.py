@@ -1,16 +1,13 @@
-"""Rotates a stack's secrets: generates new values, writes them to `.env`, and rolls them out as `up` does.
-
-`rotate` calls `rotate_secrets` for a stack. The click command here is its older spelling, `swarm rotate`.
-"""
+"""Rotates a stack's secrets: generates new values, writes them to `.env`, and rolls them out as `up` does."""
 
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from rmqcluster.base.commands import UP
-from rmqcluster.cli.rollout import PlanOptions, plan_options, rotation_options
+from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.swarm.changes import agree_to_returning, roll_out
-from rmqcluster.cli.swarm.group import own_project, place, stack_target, swarm
+from rmqcluster.cli.swarm.group import own_project, place
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.deploy.rollout.model import Consent
 from rmqcluster.deploy.rollout.questions import Observer
@@ -22,18 +19,6 @@ from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.targets.stack import StackTarget
-
-
-@swarm.command("rotate")
-@rotation_options
-@plan_options
-def rotate(names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:
-    """Replace secrets while the stack serves: writes new values to .env, and runs `up`.
-
-    NAME is cookie, accounts, redis, postgres, http-token, certificates, ca, or a variable such as MQ_APP1_PASS. Run it
-    again if it is interrupted: it continues with the same values.
-    """
-    return rotate_secrets(stack_target(), names, everything, options)
 
 
 def rotate_secrets(target: StackTarget, names: tuple[str, ...], everything: bool, options: PlanOptions) -> int:

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import chain
 from threading import Event
 
 from rmqcluster.base.text import printable
@@ -59,11 +60,10 @@ def show(fleet: HostFleet, query: LogQuery, print_lines: Callable[[Iterable[Line
         warn(failure)
     journals = _chosen(fleet, [host_of(name) for name in query.names])
 
-    def new_lines() -> list[Line]:
-        logs = in_parallel(lambda name: journals[name].read(query), journals)
-        return sorted((line for log in logs.values() for line in log), key=lambda line: line.at)
+    def read_all() -> Iterable[list[Line]]:
+        return in_parallel(lambda name: journals[name].read(query), journals).values()
 
-    lines = new_lines()[-(query.lines or 0) :]
+    lines = query.last_lines(read_all())
     if query.as_json and not query.follow:
         echo_json([line.as_json() for line in lines])
     else:
@@ -71,7 +71,7 @@ def show(fleet: HostFleet, query: LogQuery, print_lines: Callable[[Iterable[Line
     with suppress(KeyboardInterrupt):
         while query.follow and journals:
             Event().wait(POLL_SECONDS)
-            print_lines(new_lines(), query.as_json)
+            print_lines(sorted(chain(*read_all()), key=lambda line: line.at), query.as_json)
     is_incomplete = fleet.failures or any(journal.is_unreachable for journal in journals.values())
     return int(ExitCode.DEGRADED if is_incomplete else ExitCode.OK)
 

@@ -1,6 +1,8 @@
 """The records that `logs` uses for every kind of cluster: which lines are wanted, and one line of a log."""
 
 import re
+from collections import deque
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -41,3 +43,9 @@ class LogQuery:
     level: str = LEVELS[0]
     follow: bool = False
     as_json: bool = False
+    per_service: bool = False  # `lines` applies to each log, and not to the merged one
+
+    def last_lines(self, logs: Iterable[Iterable[Line]]) -> list[Line]:
+        """Merge the logs by time, and return as many of the last lines as are wanted."""
+        merged = sorted((line for log in logs for line in deque(log, self.lines)), key=lambda line: line.at)
+        return merged[-self.lines :] if self.lines and not self.per_service else merged

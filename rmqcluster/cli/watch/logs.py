@@ -7,7 +7,6 @@ Typed on a plain host itself, the command only says how to use journalctl.
 import heapq
 import os
 import shlex
-from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime, timedelta
@@ -72,6 +71,7 @@ class Source:
     type=click.IntRange(1),
     help=f"Show this many of the last lines. The default is {LINES}, or all lines with --since.",
 )
+@click.option("--per-service", is_flag=True, help="Show that many lines of each log, however old they are.")
 @click.option(
     "--since",
     "seconds",
@@ -100,6 +100,7 @@ def logs(
     target: ClusterTarget,
     follow: bool,
     lines: int | None,
+    per_service: bool,
     seconds: float | None,
     members: tuple[str, ...],
     level: str,
@@ -111,7 +112,9 @@ def logs(
     With --follow, JSON is line by line.
     """
     since = datetime.now(UTC) - timedelta(seconds=seconds) if seconds else None
-    query = LogQuery((*members, *names), lines or (None if since else LINES), since, level, follow, as_json)
+    query = LogQuery(
+        (*members, *names), lines or (None if since else LINES), since, level, follow, as_json, per_service
+    )
     if isinstance(target, DemoTarget):
         return _of_demo(state.load(target.directory), query)
     if isinstance(target, SshTarget):
@@ -165,8 +168,9 @@ def _of_demo(demo: DemoState, query: LogQuery) -> int:
         except OSError as error:
             raise NotRunning(f"{error.filename} cannot be read: {error.strerror}") from None
         sources = [Source(name, file) for name, file in files.items()]
-        recent_lines = (line for line in merged(sources, level) if line.at >= since)
-        last_lines = deque(recent_lines, query.lines)
+        last_lines = query.last_lines(
+            (line for line in source.read() if line.at >= since and line.reaches(level)) for source in sources
+        )
         if as_json and not follow:
             echo_json([line.as_json() for line in last_lines])
             return 0

@@ -23,11 +23,8 @@ SEARCHED_LINES = 10_000
 TimedLine = tuple[bytes, Line]  # a line with Docker's timestamp, which is more precise than a datetime
 
 
-def show(inside: Inside, query: LogQuery, *, per_service: bool = False) -> int:
-    """Print the logs that the query selects, merged by time, and return the exit code.
-
-    With `per_service`, the query's number of lines applies to each service, and not to the merged log.
-    """
+def show(inside: Inside, query: LogQuery) -> int:
+    """Print the logs that the query selects, merged by time, and return the exit code."""
     services = _chosen(inside, query.names)
     logs = dict[str, list[TimedLine]]()
     failures = list[str]()
@@ -38,7 +35,7 @@ def show(inside: Inside, query: LogQuery, *, per_service: bool = False) -> int:
             failures.append(_labelled(service.name, f"its log is unreachable: {error}"))
     merged = sorted((timed_line for log in logs.values() for timed_line in log), key=itemgetter(0))
     lines = [line for _, line in merged if line.reaches(query.level)]
-    if query.lines and not per_service:
+    if query.lines and not query.per_service:
         lines = lines[-query.lines :]
     if query.as_json and not query.follow:
         echo_json([line.as_json() for line in lines])

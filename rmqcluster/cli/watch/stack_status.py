@@ -13,7 +13,7 @@ from typing import TypeVar
 from rmqcluster.base.commands import BUILD_UP, PLAIN, UP, Advice, Here, from_member
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
-from rmqcluster.cli.terminal import fitted, say
+from rmqcluster.cli.terminal import fitted
 from rmqcluster.cluster.core.workload.report import Unchecked, WarningKind
 from rmqcluster.cluster.status.checks import CHECK_SWARM
 from rmqcluster.cluster.status.model import Status, Verdict
@@ -50,17 +50,6 @@ def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
         if isinstance(error, Missing):
             return code, [fitted(text)]
     return code, [fitted(_for_this_shell(target, text)), "", services(target)]
-
-
-def say_released_status(target: StackTarget, fail_on_warning: bool = False) -> int:
-    """Print the status as the older spelling `swarm status` does, with the services first. Return the exit code.
-
-    Raises EngineUnavailable where `status` would have the verdict UNKNOWN.
-    """
-    say(f"{services(target)}\n")
-    code, text = _status_text(target, fail_on_warning)
-    say(fitted(_for_this_shell(target, text)))
-    return code
 
 
 def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple[int, object]:

@@ -14,7 +14,7 @@ import click
 from rmqcluster.base.commands import STATUS
 from rmqcluster.cli import terminal
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.named_cluster import current_target, name_stack, named
+from rmqcluster.cli.named_cluster import current_target, name_stack
 from rmqcluster.cli.session import Session, command_options, echo_json, echo_result, warn
 from rmqcluster.cli.terminal import say
 from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 REFRESH_SECONDS = 2.0
 PEERS_SECONDS = 0.5
-WITH_POSTGRES = "\0"  # The value of a bare `status --stack`. No real argument can contain a NUL.
+NO_STACK = "\0"  # The value of a bare `status --stack`. No real argument can contain a NUL.
 watch_option = click.option(
     "--watch", is_flag=True, help=f"Refresh the output every {REFRESH_SECONDS:g} s until you press Ctrl-C or q."
 )
@@ -42,9 +42,9 @@ watch_option = click.option(
 def _name_stack(context: click.Context, _option: click.Parameter, stack: str | None) -> None:
     """Record the stack that `--stack` names, if it has a value.
 
-    Without a value the option does nothing. In earlier releases it added PostgreSQL, which is now always included.
+    Rolling update from 0.18.2: its manager passes the option to a member without a value, which does nothing.
     """
-    if stack is not None and stack != WITH_POSTGRES:
+    if stack is not None and stack != NO_STACK:
         name_stack(context, stack)
 
 
@@ -77,8 +77,6 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
     with terminal.ended_in_order():
         if as_json:
             return _show_json(partial(stack_status.status_document, target, fail_on_warning), watch)
-        if named(click.get_current_context()).swarm and not watch:
-            return stack_status.say_released_status(target, fail_on_warning)
         return _show(partial(stack_status.status, target, fail_on_warning), watch)
 
 
@@ -92,7 +90,7 @@ def _status_of_stack(target: "StackTarget", watch: bool, fail_on_warning: bool, 
 @click.option(
     "--stack",
     is_flag=False,
-    flag_value=WITH_POSTGRES,
+    flag_value=NO_STACK,
     callback=_name_stack,
     expose_value=False,
     metavar="[DIR|NAME]",

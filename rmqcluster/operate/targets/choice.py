@@ -52,8 +52,6 @@ class Named:
 
     demo: bool = False
     stack: str | None = None  # the value of `--stack`: a directory or a stack's name
-    # The command was spelled `swarm VERB`, which means this directory's stack whatever the settings say.
-    swarm: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,15 +180,13 @@ def choose(
     if named.demo:
         return _demo(named)
     # This variable is set in a stack's containers, whose settings lead to that same stack.
-    if (enclosing_stack := environ.get(STACK_VARIABLE)) and not named.swarm:
+    if enclosing_stack := environ.get(STACK_VARIABLE):
         if named.stack not in (None, enclosing_stack):
             raise WrongArgument(f"this shell is inside stack {enclosing_stack}. {_NOTHING_DONE}. Type it on a manager")
         return TheSettings()
     choice: Choice
     if named.stack is not None:
         choice = _by_option(named.stack, here, there, environ)
-    elif named.swarm:
-        choice = TheStack(here.path, option=_option_for(here, environ))
     else:
         choice = _by_surroundings(endpoint, here, environ)
     if isinstance(choice, TheStack | TheSshHosts) and environ.get("TARGET") == "demo":
@@ -204,7 +200,7 @@ def choose(
 
 def _demo(named: Named) -> TheDemo:
     """Choose the demo. Raises WrongArgument if the command line names a stack as well."""
-    if named.stack is not None or named.swarm:
+    if named.stack is not None:
         raise WrongArgument(f"both the demo and a stack are named. {_NOTHING_DONE}. Give either --demo or --stack")
     return TheDemo()
 
@@ -214,6 +210,8 @@ def _by_option(typed: str, here: Directory, there: Directory | None, environ: Ma
     option = f"--stack {shell_word(typed)}"
     shown_value = printable(typed, 200)
     is_name = _STACK_NAME.fullmatch(typed) is not None
+    if typed == "." and here.is_of_stack:  # As without the option, the variable STACK wins over the file.
+        return TheStack(here.path, option=option)
     if there is not None and there.is_of_stack:
         if is_name and there.stack_in_file != typed:
             raise WrongArgument(
@@ -262,12 +260,11 @@ def _by_surroundings(endpoint: Endpoint, here: Directory, environ: Mapping[str, 
     return TheSettings()
 
 
-def _option_for(here: Directory, environ: Mapping[str, str]) -> str:
-    """Return the option that selects this directory's stack for a command that is not spelled `swarm VERB`."""
-    if not here.is_of_stack:
-        return f"--stack {shell_word(environ.get('STACK') or here.stack_in_file)}"
+def this_stack(path: Path, environ: Mapping[str, str]) -> TheStack:
+    """Choose the stack of this directory, with the option that a command needs there if a setting points elsewhere."""
+    here = observe(path, environ)
     settings = environ if here.has_other_env_file else here.settings
-    return "--stack ." if any(_outside(endpoint, settings) for endpoint in Endpoint) else ""
+    return TheStack(path, option="--stack ." if any(_outside(endpoint, settings) for endpoint in Endpoint) else "")
 
 
 def _outside(endpoint: Endpoint, settings: Mapping[str, str]) -> str:

@@ -33,7 +33,7 @@ def test_an_unambiguous_password_in_the_redis_url_needs_no_encoding(password):
 
 @pytest.mark.parametrize("other", [{"REDIS_PASS": CANARY}, {"REDIS_USER": "other", "REDIS_PASS": CANARY}])
 def test_the_login_in_the_redis_url_wins(other):
-    """`make env` always writes a REDIS_PASS."""
+    """`init` always writes a REDIS_PASS."""
     settings = accepted({"REDIS_URL": "redis://me:secret@redis", **other})
     assert read_address(settings.redis).login == Login("me", Secret("secret"))
     assert [warning.partition(":")[0] for warning in settings.warnings] == list(other)

@@ -19,7 +19,7 @@ sys.platform = "darwin"
 MAIN = "from rmqcluster.__main__ import main; sys.exit(main())"
 EVERY_HELP = """
 from rmqcluster.__main__ import main
-from rmqcluster.cli.main import MODULES
+from rmqcluster.cli.jobs import MODULES
 from rmqcluster.base.process.signals import Wakeup
 
 for words in [[], *([name] for name in MODULES)]:
@@ -43,9 +43,7 @@ def test_every_command_loads_and_shows_its_help(tmp_path: Path) -> None:
 
 @pytest.mark.ci
 def test_a_stack_can_be_prepared(tmp_path: Path) -> None:
-    for words in (["init", "."], ["env"]):
-        assert run(MAIN, tmp_path, "swarm", *words).returncode == 0
-
+    assert run(MAIN, tmp_path, "init").returncode == 0
     assert (tmp_path / ".env").exists()
 
 
@@ -53,7 +51,7 @@ def test_a_stack_may_be_named_like_a_command_that_needs_linux(tmp_path: Path) ->
     assert run(MAIN, tmp_path, "--stack", "dev", "--version").returncode == 0
 
 
-@pytest.mark.parametrize("words", [["demo", "up"], ["entrypoint"], ["worker"], ["--demo", "scheduler"]])
+@pytest.mark.parametrize("words", [["--demo", "up"], ["entrypoint"], ["worker"], ["--demo", "scheduler"]])
 def test_what_needs_linux_says_so(tmp_path: Path, words: list[str]) -> None:
     done = run(MAIN, tmp_path, *words)
 

@@ -13,7 +13,7 @@ from rmqcluster.operate.status_sources import _report
 from rmqcluster.supervisor.api.metrics import metrics_text
 from tests.support.builders.status_builder import ALL, A, B, C, said, status, store, without_c
 
-START = {C: "make demo-start NODE=3"}
+START = {C: "rmqcluster --demo start 3"}
 
 
 def all_silent(answers):
@@ -58,7 +58,7 @@ def test_a_member_that_does_not_run_is_named_with_its_command(reading, change):
     found = status(replace(reading, change=change), start_commands=START)
 
     assert found.verdict is Verdict.DEGRADED
-    assert found.do[0] == f"start {C}: make demo-start NODE=3"
+    assert found.do[0] == f"start {C}: rmqcluster --demo start 3"
     assert "host or container" not in status_text(found)
 
 

@@ -1,4 +1,4 @@
-"""`demo app` and `demo env`: what is refused before anything changes, and the manual's example on a real demo."""
+"""`app` and `env`: what is refused before anything changes, and the manual's example on a real demo."""
 
 # ruff: noqa: F811 - fixtures
 import json
@@ -73,7 +73,7 @@ OPEN = "import sys, itsdangerous as i; print([i.URLSafeSerializer(sys.argv[1]).l
 def test_a_refusal_changes_nothing(idle, capsys, files, words, said):
     for name, text in files.items():
         Path(name).write_text(text)
-    assert run(["demo", "app", *words.split()]) != 0
+    assert run(["--demo", "app", *words.split()]) != 0
     assert said.format(here=Path.cwd()) in capsys.readouterr().err
     assert (state.load(idle.directory), list(idle.app_directory().glob("*"))) == (idle, [])
 
@@ -84,7 +84,7 @@ def test_workers_get_nothing_private(idle, capsys):
         Path(name).touch()
     Path(".dockerignore").write_text("notes.txt")
     Path("jobs.py").write_text("import os\nraise ValueError([*sorted(os.listdir())])")
-    assert run(["demo", "app", "jobs"]) == 78
+    assert run(["--demo", "app", "jobs"]) == 78
     said = capsys.readouterr()
     assert re.search(r"\[('__pycache__', )?'data.csv', 'jobs.py'\]", said.err)
     assert "left out (private keys): server.key" in said.out
@@ -94,7 +94,7 @@ def test_without_an_installer_it_says_how_to_get_one(idle, capsys, monkeypatch):
     monkeypatch.setattr(packages, "find_spec", lambda name: None)
     monkeypatch.setenv("PATH", "")
     Path("requirements.txt").write_text("itsdangerous")
-    assert run(["demo", "app", "jobs"]) != 0
+    assert run(["--demo", "app", "jobs"]) != 0
     assert "needs pip or uv" in capsys.readouterr().err
 
 
@@ -102,27 +102,27 @@ def test_without_an_installer_it_says_how_to_get_one(idle, capsys, monkeypatch):
 def test_a_python_that_tasks_cannot_read_is_refused(idle, capsys, monkeypatch, tmp_path):
     (tmp_path / "python").touch()
     monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
-    assert run(["demo", "app", "jobs"]) == 1
+    assert run(["--demo", "app", "jobs"]) == 1
     assert f"cannot read {tmp_path}/python" in capsys.readouterr().err
 
 
 def test_a_wrong_drain_time_is_refused(idle, capsys, monkeypatch):
     monkeypatch.setenv("RMQCLUSTER_WORKER_DRAIN_SECONDS", "long")
-    assert run(["demo", "app", "jobs"]) == 78
+    assert run(["--demo", "app", "jobs"]) == 78
     assert "RMQCLUSTER_WORKER_DRAIN_SECONDS" in capsys.readouterr().err
 
 
 def test_a_demo_that_does_not_run_is_refused(idle, capsys):
     state.save(idle.with_node(replace(idle.node(1), supervisor=None)))
-    assert run(["demo", "app", "jobs"]) == 1
+    assert run(["--demo", "app", "jobs"]) == 1
     assert "does not run" in capsys.readouterr().err
 
 
 def test_env_prints_no_password_and_a_shell_finds_it(idle, capsys):
-    assert run(["demo", "env"]) == 0
+    assert run(["--demo", "env"]) == 0
     assert "RMQCLUSTER_DATABASE_URL is left out" in capsys.readouterr().err
     state.save(replace(idle, tasks={"postgres": state.ServiceState(5)}))
-    assert run(["demo", "env"]) == 0
+    assert run(["--demo", "env"]) == 0
     lines, password = capsys.readouterr().out, idle.secret_file(APP_ROLE).read_text().strip()
     script = f'{lines}echo "$RMQCLUSTER_DATABASE_URL"; cat "$RMQCLUSTER_PASSWORD_FILE"'
     shown = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout.split()
@@ -182,7 +182,7 @@ def test_the_example_runs_and_follows_every_change(tmp_path):
     with typed_demo(1) as demo:
         demo.cwd = project
         demo.environment["RMQCLUSTER_WORKER_DRAIN_SECONDS"] = "2m"
-        assert "the workers run download_link" in demo.run("demo", "app", "shop.jobs", "--secrets", "keys")
+        assert "the workers run download_link" in demo.run("--demo", "app", "shop.jobs", "--secrets", "keys")
         del demo.environment["RMQCLUSTER_WORKER_DRAIN_SECONDS"]
         with web_shop(demo, project, libraries) as post:
             assert orders_of(post(list(range(200))), "first", libraries) == list(range(200))
@@ -191,12 +191,12 @@ def test_the_example_runs_and_follows_every_change(tmp_path):
             edited = jobs.read_text().replace("/download/", "/get/") + MORE
             jobs.write_text(edited + "1 / 0\n")
             before = demo.state
-            assert f'{jobs}", line' in demo.run("demo", "app", "shop.jobs", code=78)
+            assert f'{jobs}", line' in demo.run("--demo", "app", "shop.jobs", code=78)
             assert (demo.state, "/download/" in post([1])[0]) == (before, True)
 
             jobs.write_text(edited)
             (project / "keys/api_key").write_text("second\n")
-            assert "installing" not in demo.run("demo", "app", "shop.jobs")
+            assert "installing" not in demo.run("--demo", "app", "shop.jobs")
             links = post([7])
             assert ("/get/" in links[0], orders_of(links, "second", libraries)) == (True, [7])
 
@@ -209,27 +209,27 @@ def test_the_example_runs_and_follows_every_change(tmp_path):
         with Tasks(as_application(demo)) as client:
             nap = client.submit("nap", "[12]")  # longer than workers drain by default
             wait_until(lambda: client.outcome(nap).state == "running", PATIENCE_SECONDS, "it runs")
-        assert "up to 120 s" in demo.run("demo", "up", "--no-tasks")
+        assert "up to 120 s" in demo.run("--demo", "up", "--no-tasks")
         demo.state.secret_file(APP_ROLE).unlink()  # as in a demo of an earlier release
-        demo.run("demo", "up", "--tasks")
+        demo.run("--demo", "up", "--tasks")
         with Tasks(as_application(demo)) as client:
             assert client.result(nap, PATIENCE_SECONDS) == "rested"
 
         old = as_application(demo)
-        plan = demo.run("demo", "rotate", "--all", "--plan")
+        plan = demo.run("--demo", "rotate", "--all", "--plan")
         assert re.findall(r"(POSTGRES\w+): changed", plan) == ["POSTGRES_PASS", "POSTGRES_APP_PASS"]
-        demo.run("demo", "rotate", "POSTGRES_APP_PASS", "POSTGRES_PASS", "--yes")
+        demo.run("--demo", "rotate", "POSTGRES_APP_PASS", "POSTGRES_PASS", "--yes")
         with pytest.raises(DatabaseUnavailable, match="password authentication failed"):
             connect(old, "test")
         assert result(demo, "download_link", 1).state == "succeeded"
         jobs.write_text(edited + '\n@task(schedule="0 0 1 1 *")\ndef yearly(): pass\n')
-        demo.run("demo", "app", "shop.jobs")
+        demo.run("--demo", "app", "shop.jobs")
         shutil.copy(SHOP / "shop/jobs.py", jobs)
         with Tasks(tasks.url(demo.state)) as client:
             client.apply([Definition("executable", "hello", schedule="0 0 1 1 *")])
             client.apply([replace(client.definition("nap"), schedule="0 0 1 1 *")])
-        said = demo.run("demo", "app", "shop.jobs")
+        said = demo.run("--demo", "app", "shop.jobs")
         assert re.findall(r"(\w+) is in none", said) == ["nap", "read"]
         assert re.findall(r"To stop its schedule: .* (\w+)", said) == ["nap"]
         assert re.findall(r"(\w+): removed from this project, so its schedule", said) == ["yearly"]
-        assert demo.json("demo", "up", "--plan")["steps"] == []
+        assert demo.json("--demo", "up", "--plan")["steps"] == []

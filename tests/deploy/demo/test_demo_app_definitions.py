@@ -1,4 +1,4 @@
-"""What `demo app` does to the stored definitions, on a real PostgreSQL and without workers."""
+"""What `app` does to the stored definitions, on a real PostgreSQL and without workers."""
 # ruff: noqa: F811 - fixtures
 
 import re

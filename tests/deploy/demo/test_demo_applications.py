@@ -80,10 +80,10 @@ def test_an_application_is_added_and_outlasts_members_that_never_heard_of_it(dem
     demo.run("--demo", "doctor", "--connect", "--account", "blog")
 
     for number in ("1", "2", "3"):  # so the lease moves too
-        demo.run("demo", "kill", number)
+        demo.run("--demo", "kill", number)
         if number == "3":
             shutil.rmtree(demo.state.node_directory(3) / "mnesia")
-        demo.run("demo", "start", number)
+        demo.run("--demo", "start", number)
         await_health(demo)
     with connect(demo, 1, "admin", demo.state.secret_file("admin").read_text().strip(), "/fog") as connection:
         connection.channel().exchange_delete("system.fanout")  # makes the lease holder provision

@@ -31,7 +31,7 @@ def has_backup_age(demo):
 def test_a_new_demo_gets_accounts_queues_and_tasks_of_the_old_one():
     with typed_demo(3) as demo:
         file, api = demo.top / "backup.zip", demo.home.api
-        demo.run("demo", "up", "--tasks")
+        demo.run("--demo", "up", "--tasks")
         furnish(api)
         program(demo, "sleep 600")
         with Tasks(tasks.database(demo.directory)) as submitter:
@@ -44,9 +44,9 @@ def test_a_new_demo_gets_accounts_queues_and_tasks_of_the_old_one():
         assert "Queued messages are NOT in a backup" in demo.run("--demo", "backup", str(file))
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
-        demo.run("demo", "down")
+        demo.run("--demo", "clean", "--name", "demo")
         acts.up(demo.directory, 3, print)
-        demo.run("demo", "up", "--tasks")
+        demo.run("--demo", "up", "--tasks")
         program(demo, "echo again")
         identity, saved = api("GET", "global-parameters/rmqcluster"), file.read_bytes()
         assert "backup of another cluster" in demo.run("--demo", "backup", str(file), code=1)
@@ -85,7 +85,7 @@ def blank_postgres(demo):
 def test_a_blank_postgres_is_noticed_until_it_is_restored_or_accepted():
     with typed_demo(1) as demo:
         file = demo.top / "backup.zip"
-        demo.run("demo", "up", "--tasks")
+        demo.run("--demo", "up", "--tasks")
         task = demo.run("--demo", "task", "submit", "hello").strip()
         wait_until(
             lambda: "scheduler.database" in str(demo.home.api("GET", "exchanges")), PATIENCE_SECONDS, "it is remembered"

@@ -11,7 +11,7 @@ from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.drivers.traffic import counted, goes_on
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
-UP = ("demo", "up")
+UP = ("--demo", "up")
 REFUSED = "refused, and nothing was changed"
 
 
@@ -49,7 +49,7 @@ def test_an_edited_file_is_rolled_out():
 def test_two_upgrades_and_scaling_lose_nothing():
     with lived_in_demo(3, "3.13") as demo, counted(demo.servers()) as ledger:
         with demo.killed_when(lambda said: "step 2 of" in said, *UP, "--rabbitmq", "4.1", "--yes"):
-            wait_until(lambda: "-> 4.1" in str(demo.json("demo", "status")["change"]), 10, "status names the change")
+            wait_until(lambda: "-> 4.1" in str(demo.json("--demo", "status")["change"]), 10, "status names the change")
             second = [one for one in demo.state.nodes if one.setup.rabbitmq_series == "3.13"]
             wait_until(lambda: not all(one.is_up for one in second), PATIENCE_SECONDS, "the next member has stopped")
         demo.flush_redis()
@@ -68,7 +68,7 @@ def test_two_upgrades_and_scaling_lose_nothing():
         assert demo.json("--demo", "finalize", "--plan")["pending"] == []
         goes_on(ledger)
 
-        with demo.killed_when(lambda _: len(demo.state.nodes) == 5, "demo", "scale", "5"):
+        with demo.killed_when(lambda _: len(demo.state.nodes) == 5, "--demo", "scale", "5"):
             pass
         assert "rmq5@localhost  http" in demo.run(*UP)
         assert replicas(demo) == {"rmq1", "rmq2", "rmq3", "rmq4", "rmq5"}
@@ -76,9 +76,9 @@ def test_two_upgrades_and_scaling_lose_nothing():
         goes_on(ledger)
 
         with demo.killed_when(
-            lambda said: "move all replicas" in said.partition("step 1")[2], "demo", "scale", "3", "--yes"
+            lambda said: "move all replicas" in said.partition("step 1")[2], "--demo", "scale", "3", "--yes"
         ):
-            wait_until(lambda: demo.json("demo", "status")["operation"], PATIENCE_SECONDS, "replicas move")
+            wait_until(lambda: demo.json("--demo", "status")["operation"], PATIENCE_SECONDS, "replicas move")
         assert "rmq4@localhost  http" not in demo.run(*UP, "--yes")
         assert replicas(demo) == {"rmq1", "rmq2", "rmq3"}
         assert [one.number for one in demo.state.nodes] == [1, 2, 3]
@@ -101,7 +101,7 @@ def test_what_would_fail_is_refused_or_rolled_back():
         with demo.connection(3) as connection:
             classic = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
             connection.channel().queue_declare("only.here", durable=True, arguments=classic)
-        assert "only.here" in demo.run("demo", "scale", "1", "--yes", code=1).partition(REFUSED)[2]
+        assert "only.here" in demo.run("--demo", "scale", "1", "--yes", code=1).partition(REFUSED)[2]
         assert (demo.brokers(), demo.state) == (before, record)
 
         # Only a boot finds that this port is taken.
@@ -113,12 +113,12 @@ def test_what_would_fail_is_refused_or_rolled_back():
         assert "already running" in demo.run(*UP)
 
         with demo.edited("rabbitmq.conf", heartbeat(30)):
-            demo.run("demo", "kill", "2")
-            said = demo.run("demo", "start", "2")
+            demo.run("--demo", "kill", "2")
+            said = demo.run("--demo", "start", "2")
             assert "starts as it was" in said
             assert "HEALTHY" in said
             assert demo.heartbeats() == [60] * 3
-            demo.run("demo", "kill", "2")
+            demo.run("--demo", "kill", "2")
             with demo.edited("definitions.json", with_queue), demo.edited("enabled_plugins", with_plugin("shovel")):
                 assert "enabled_plugins: rabbitmq_shovel enabled" in demo.run(*UP)
             assert demo.heartbeats() == [30] * 3
@@ -126,7 +126,7 @@ def test_what_would_fail_is_refused_or_rolled_back():
             assert "added" in [queue["name"] for queue in demo.json("--demo", "queues")]
 
         before = demo.brokers()
-        assert "take effect only with" in demo.run("demo", "restart")
+        assert "take effect only with" in demo.run("--demo", "restart")
         assert set(demo.brokers()).isdisjoint(before)
         assert demo.heartbeats() == [30] * 3
 
@@ -136,7 +136,7 @@ def test_a_skipped_series_is_refused_whether_or_not_the_demo_runs():
         before = demo.brokers()
         assert "3.10 -> 3.11" in demo.run(*UP, "--rabbitmq", "4.2", "--yes", code=1).partition(REFUSED)[2]
         assert demo.brokers() == before
-        demo.run("demo", "kill", "1")
+        demo.run("--demo", "kill", "1")
         assert "3.10 -> 3.11" in demo.run(*UP, "--rabbitmq", "4.2", "--yes", code=1).partition(REFUSED)[2]
         demo.run(*UP)
         assert demo.series() == ["3.10"]
@@ -152,17 +152,17 @@ def test_tasks_follow_the_size_and_keep_their_data_while_stopped():
         declare_stream(demo)
         demo.run(*UP, "--tasks")
         assert "Hello, Ada!" in demo.run(*submit)
-        demo.run("demo", "scale", "3")
+        demo.run("--demo", "scale", "3")
         ports = demo.state.ports()
         assert "Hello, Ada!" in demo.run(*submit)
         assert demo.state.tasks_size == 3
         assert layout.find_owner().name is None or servers_of_worker() == 3  # only root may read its environment
 
         demo.environment["TASKS"] = "no"
-        demo.run("demo", "up", "--nodes", "1", "--yes")
+        demo.run("--demo", "up", "--nodes", "1", "--yes")
         assert tasks.processes(demo.state) == []
         del demo.environment["TASKS"]
-        demo.run("demo", "scale", "3")  # over the old volumes
+        demo.run("--demo", "scale", "3")  # over the old volumes
         assert (tasks.processes(demo.state), demo.state.ports()) == ([], ports)
         assert replicas(demo) == {"rmq1", "rmq2", "rmq3"}
         demo.run(*UP, "--tasks")

@@ -13,7 +13,7 @@ from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = pytest.mark.broker
-UP = ("demo", "up")
+UP = ("--demo", "up")
 DRIFT_SECONDS = 120
 IN_FOG = {"vhost": "/fog"}
 QUORUM = {"x-queue-type": "quorum"}
@@ -82,8 +82,8 @@ def test_edits_need_no_restart_and_outlive_one():
         assert demo.brokers() == before
 
         operator.api(f"{BINDINGS}/new", "DELETE")
-        demo.run("demo", "kill", "1")
-        demo.run("demo", "start", "1")
+        demo.run("--demo", "kill", "1")
+        demo.run("--demo", "start", "1")
         assert "orders" not in (demo.state.files_directory(demo.state.node(1)) / "definitions.json").read_text()
         wait_until(lambda: operator.api(BINDINGS), DRIFT_SECONDS, "the binding is back")
         operator.await_note("3 differences from the definitions: account worker1")
@@ -109,7 +109,7 @@ def test_members_with_different_files_agree_and_queues_are_converted():
             # The classic queue may be on the member that is killed next.
             channel.basic_publish("", "orders", b"kept", pika.BasicProperties(delivery_mode=2))
 
-        demo.run("demo", "kill", "2")
+        demo.run("--demo", "kill", "2")
         demo.run(*UP)  # it starts with the new file
         assert (
             len({(demo.state.files_directory(one) / "definitions.json").read_text() for one in demo.state.nodes}) == 2

@@ -71,7 +71,7 @@ def test_workers_are_missed_unless_a_development_worker_lives(idle, capsys):  # 
     assert tasks.stopped(idle) == tasks.stopped(replace(demo, tasks_stopped=True)) == ()
     state.save(replace(demo, development_worker=myself()))
     assert tasks.missing(state.load(demo.directory)) == []
-    assert run(["demo", "app", "jobs"]) == 1
+    assert run(["--demo", "app", "jobs"]) == 1
     assert "a development worker runs" in capsys.readouterr().err
 
 
@@ -111,7 +111,7 @@ def test_a_deploy_warns_of_sqlite(idle, capsys):  # noqa: F811
             database.execute("create table page (title)")
     Path("Thumbs.db").write_text("other")
     Path(".dockerignore").write_text("*.sqlite3")
-    run(["demo", "app", "jobs"])
+    run(["--demo", "app", "jobs"])
     copied, ignored = (line for line in capsys.readouterr().out.splitlines() if line.endswith("--demo dev"))
     assert "copied.db is a SQLite database, and the workers get a copy" in copied
     assert "db.sqlite3 is a SQLite database, and the workers do not get it" in ignored
@@ -194,10 +194,10 @@ def test_a_failed_deploy_leaves_running_workers_and_status_misses_stopped_ones(t
     variables.write_text("NEEDED=1")
     with typed_demo(1) as demo:
         demo.cwd = tmp_path
-        demo.run("demo", "app", "jobs", "--env-file", "vars")
+        demo.run("--demo", "app", "jobs", "--env-file", "vars")
         later = JOBS.replace("first", "later").replace("600", "700")
         jobs.write_text(later + "assert 'print' in sys.argv, 'only the check imports this'")
-        assert "only the check imports this" in demo.run("demo", "app", "jobs", code=69)
+        assert "only the check imports this" in demo.run("--demo", "app", "jobs", code=69)
         assert (tasks.missing(demo.state), answer(demo, "version")) == ([], "first")
         with Tasks(as_application(demo)) as client:
             assert client.definition("version").wall_seconds == 600
@@ -211,10 +211,10 @@ def test_a_failed_deploy_leaves_running_workers_and_status_misses_stopped_ones(t
 
         before = demo.state.tasks
         variables.write_text("")
-        assert "KeyError: 'NEEDED'" in demo.run("demo", "up", code=78)
+        assert "KeyError: 'NEEDED'" in demo.run("--demo", "up", code=78)
         assert (demo.state.tasks, tasks.missing(demo.state)) == (before, [])
         variables.write_text("NEEDED=1")
 
         proc.end(tasks.processes(demo.state, "worker2"), term_seconds=0)
-        assert "not running: worker2" in demo.run("demo", "status", code=1)
-        assert "HEALTHY" in demo.run("demo", "up")
+        assert "not running: worker2" in demo.run("--demo", "status", code=1)
+        assert "HEALTHY" in demo.run("--demo", "up")

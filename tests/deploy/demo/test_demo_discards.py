@@ -12,7 +12,7 @@ from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
-UP = ("demo", "up")
+UP = ("--demo", "up")
 HELD = 30
 CLASSIC = {"x-queue-type": "classic"}
 QUORUM = {"x-queue-type": "quorum"}
@@ -131,7 +131,7 @@ def test_the_plan_of_provision_names_what_it_would_discard(demo):
 
 def test_a_member_that_starts_with_such_an_edit_withholds_it(demo):
     fill_confirmed(demo, "kept", QUORUM)
-    demo.run("demo", "kill", "1")
+    demo.run("--demo", "kill", "1")
     write(demo, policies=[policy("kept", SHORT)])
 
     assert "queue /fog kept loses 20 of its 30 messages" in demo.run(*UP, code=1)

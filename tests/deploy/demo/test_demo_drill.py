@@ -60,9 +60,9 @@ def test_a_drill_counts_through_a_rotation_or_says_what_is_unknown():
         ]
         wait_until(lambda: all(drill.confirmed() for drill in (refused, *following)), PATIENCE_SECONDS, "all publish")
 
-        demo.run("demo", "rotate", "MQ_ADMIN_PASS", "--yes")
-        demo.run("demo", "kill", "1")  # open connections would outlast the old password
-        demo.run("demo", "start", "1")
+        demo.run("--demo", "rotate", "MQ_ADMIN_PASS", "--yes")
+        demo.run("--demo", "kill", "1")  # open connections would outlast the old password
+        demo.run("--demo", "start", "1")
 
         assert (refused.end(), refused_json.end()) == (69, 69)
         assert int(re.search(r"^published +\d+ \(ok (\d+), ", refused.out(), re.M)[1]) >= refused.confirmed() > 0

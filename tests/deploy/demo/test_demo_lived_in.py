@@ -25,7 +25,7 @@ def demo():
 
 def await_status(demo, condition, what):
     try:
-        return wait_until(lambda: condition(status := demo.json("demo", "status")) and status, PATIENCE_SECONDS, what)
+        return wait_until(lambda: condition(status := demo.json("--demo", "status")) and status, PATIENCE_SECONDS, what)
     except AssertionError as error:
         raise AssertionError(f"{error}\n{demo.json('demo', 'status')}") from None
 
@@ -91,7 +91,7 @@ def test_single_copies_are_shown_in_a_vhost_that_was_made_by_hand(demo):
 
 def test_three_rolling_restarts_in_a_row_end_healthy(demo):
     for _ in range(3):
-        said = demo.run("demo", "restart")
+        said = demo.run("--demo", "restart")
         assert "HEALTHY" in said
         assert "STUCK" not in said
 
@@ -132,23 +132,23 @@ def test_printed_commands_work(demo):
     demo.run("--demo", "drain", "rmq2@localhost", "--yes")
     [revive] = await_status(demo, lambda status: "revive" in str(status["do"]), "it is advised")["do"]
     as_printed(revive.removeprefix("to end the maintenance: "))
-    demo.run("demo", "kill", "3")
-    as_printed(demo.json("demo", "status")["do"][0].removeprefix("start rmq3@localhost: "))
+    demo.run("--demo", "kill", "3")
+    as_printed(demo.json("--demo", "status")["do"][0].removeprefix("start rmq3@localhost: "))
     await_healthy(demo)
 
 
 @pytest.mark.parametrize("victim", ["waiting", "restarted"])
 def test_a_second_member_is_killed_during_a_restart(demo, victim):
-    with demo.running("demo", "restart") as (restart, output):
+    with demo.running("--demo", "restart") as (restart, output):
         wait_until(lambda: "step 2 of 3" in output(), PATIENCE_SECONDS, "the first member is back")
         first, second, last = re.findall(r"\d\. drain, restart and catch up rmq(\d)", output())
         wait_until(lambda: f"rmq{second}: " in output(), PATIENCE_SECONDS, "the second member is away")
         number = int(last if victim == "waiting" else first)
         node.kill(demo.state, number)
-        as_printed(f"DEMO_DIR={demo.directory} make demo-start NODE={number}")
+        demo.run("--demo", "start", str(number))
         code = restart.wait(PATIENCE_SECONDS * 3)
     if code:
         assert f"rmq{number} failed" in output()
         as_printed(output().rpartition("then type: ")[2])
     await_healthy(demo)
-    assert demo.json("demo", "up", "--plan")["steps"] == []
+    assert demo.json("--demo", "up", "--plan")["steps"] == []

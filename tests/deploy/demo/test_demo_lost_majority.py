@@ -62,11 +62,11 @@ def test_the_last_member_takes_over_and_forwards_again_once_it_has_a_majority(mo
             lambda: http.client.HTTPConnection(HOST, demo.state.node(3).management_port, timeout=PATIENCE_SECONDS),
         )
 
-        demo.run("demo", "kill", "1")
+        demo.run("--demo", "kill", "1")
         assert_forwards(last)
 
-        demo.run("demo", "kill", "2")
+        demo.run("--demo", "kill", "2")
         time.sleep(1.5 * KHEPRI_TIMEOUT_SECONDS)  # how long the fault lasts
-        demo.run("demo", "start", "1")
-        demo.run("demo", "start", "2")
+        demo.run("--demo", "start", "1")
+        demo.run("--demo", "start", "2")
         assert_forwards(last)

@@ -96,7 +96,7 @@ def test_a_backup_outlives_the_leader_and_a_killed_restore_continues(tmp_path, k
             assert command.wait(3 * PATIENCE_SECONDS) == 0
             assert json.loads(output())["messages"] == MESSAGES
         if not demo.state.node(2).is_up:
-            demo.run("demo", "start", "2")
+            demo.run("--demo", "start", "2")
         demo.run("--demo", "wait", "--whole")
 
         restore = ("--demo", "restore", str(file), "--queue", kind, "--into", "saved")

@@ -227,11 +227,11 @@ def test_a_missing_file_is_named_with_its_copy(rig):
 
 def test_the_plan_of_a_new_demo_creates_nothing(tmp_path, monkeypatch, capsys):
     monkeypatch.setenv(layout.DIRECTORY_VARIABLE, str(tmp_path / "below" / "demo"))
-    assert run(["demo", "up", "--nodes", "5", "--plan", "--json"]) == 0
+    assert run(["--demo", "up", "--nodes", "5", "--plan", "--json"]) == 0
     assert "rmq5" in json.loads(capsys.readouterr().out)["steps"][0]["names"]
-    assert run(["demo", "scale", "5"]) == 1
+    assert run(["--demo", "scale", "5"]) == 1
     monkeypatch.setenv("TASKS", "perhaps")
-    assert run(["demo", "up"]) == 64
+    assert run(["--demo", "up"]) == 64
     assert "TASKS has to be yes or no" in capsys.readouterr().err
     assert not list(tmp_path.iterdir())
 

@@ -96,7 +96,7 @@ def test_every_member_serves_at_the_printed_ports(size):
         with demo.connection(1) as connection:
             connection.channel().queue_declare("app1.orders", durable=True)
         with demo.edited(setups.PLUGINS, lambda _: PLUGINS):
-            printed = printed_ports(demo.run("demo", "up", "--yes").splitlines())
+            printed = printed_ports(demo.run("--demo", "up", "--yes").splitlines())
         assert [len(ports) for ports in printed.values()] == [size] * 2 * len(TITLES)
         login = "app1", demo.state.secret_file("application").read_text().strip()
         context = ssl.create_default_context(cafile=demo.state.tls_file("ca"))
@@ -110,4 +110,4 @@ def test_every_member_serves_at_the_printed_ports(size):
                 socket.create_connection((HOST, port[title]), PATIENCE_SECONDS).close()
                 with socket.create_connection((HOST, port[f"{title} with TLS"]), PATIENCE_SECONDS) as plain:
                     context.wrap_socket(plain, server_hostname=HOST).close()
-        assert "is not used" not in demo.run("demo", "up", "--plan"), "our own lines are no mistake of the user"
+        assert "is not used" not in demo.run("--demo", "up", "--plan"), "our own lines are no mistake of the user"

@@ -103,7 +103,7 @@ def test_there_is_no_demo_without_a_record(place: Path) -> None:
 @pytest.mark.parametrize("text", ["0", "2", "4", "-1", "three", ""])
 def test_a_size_that_is_not_offered_is_a_usage_error(text, place, capsys, monkeypatch):
     monkeypatch.setenv(layout.DIRECTORY_VARIABLE, str(place / ".demo"))
-    assert run(["demo", "up", "--nodes", text]) == 64
+    assert run(["--demo", "up", "--nodes", text]) == 64
     assert "1, 3, 5 or 7" in capsys.readouterr().err
     assert not list(place.iterdir())
 

@@ -1,4 +1,4 @@
-"""`demo app` with a `pyproject.toml` and an env file."""
+"""`app` with a `pyproject.toml` and an env file."""
 
 import os
 import socket
@@ -49,7 +49,7 @@ def test_a_project_that_does_not_build_is_imported_as_it_is(idle, capsys, module
     pyproject = '[build-system]\nrequires = []\nbuild-backend = "absent"'
     write(Path(), {"pyproject.toml": pyproject, module: "raise ValueError('is imported')"})
 
-    assert run(["demo", "app", "jobs"]) == 78
+    assert run(["--demo", "app", "jobs"]) == 78
     said = capsys.readouterr()
     assert ("does not build" in said.out, "ValueError: is imported" in said.err) == (True, True)
 
@@ -60,7 +60,7 @@ def test_a_connection_that_the_import_leaves_open_is_warned_of_once(idle, capsys
         connect = f"import socket\nKEPT = socket.create_connection({listener.getsockname()})\n"
         Path("jobs.py").write_text(connect + TASK.format(""))
 
-        assert run(["demo", "app", "jobs"]) == 1
+        assert run(["--demo", "app", "jobs"]) == 1
         warning = f"leave connections open (127.0.0.1 port {listener.getsockname()[1]})"
         assert capsys.readouterr().out.count(warning) == 1
 
@@ -73,7 +73,7 @@ def test_a_src_layout_with_variables_submits_a_subtask(tmp_path):
     write(tmp_path, files | {"src/shop/production": "KEY=canary-one\nPOSTGRES_HOST=the-applications"})
     with typed_demo(1) as demo:
         demo.cwd = tmp_path
-        demo.run("demo", "app", "shop.jobs", "--env-file", "src/shop/production")
+        demo.run("--demo", "app", "shop.jobs", "--env-file", "src/shop/production")
         outcome = result(demo, "parent")
 
         assert outcome.output == b'["app","eno-yranac","1.2",["jobs.py"]]', outcome
@@ -83,9 +83,9 @@ def test_a_src_layout_with_variables_submits_a_subtask(tmp_path):
         assert "*** ***" in shown
         assert demo.state.secret_file(APP_ROLE).read_text().strip() not in shown
 
-        assert demo.json("demo", "up", "--plan")["steps"] == []
+        assert demo.json("--demo", "up", "--plan")["steps"] == []
         write(tmp_path, {"src/shop/production": "KEY=canary-two"})
-        assert "production: changed" in demo.run("demo", "up")
+        assert "production: changed" in demo.run("--demo", "up")
         assert b"owt-yranac" in result(demo, "parent").output
-        assert "installing" not in demo.run("demo", "app", "shop.jobs")
+        assert "installing" not in demo.run("--demo", "app", "shop.jobs")
         assert b"owt-yranac" in result(demo, "parent").output

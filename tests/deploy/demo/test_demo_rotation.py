@@ -13,28 +13,28 @@ pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1800)]
 def test_a_rotation_continues_after_kills_of_the_command_and_a_member():
     with lived_in_demo(3, "4.2", with_tasks=True) as demo, counted(demo.servers()):
         old = Secrets(demo.state)
-        demo.run("demo", "kill", "2")
-        assert "rmq2 does not" in demo.run("demo", "rotate", "--all", code=1)
-        demo.run("demo", "start", "2")
-        plan = demo.run("demo", "rotate", "--all", "--plan")
+        demo.run("--demo", "kill", "2")
+        assert "rmq2 does not" in demo.run("--demo", "rotate", "--all", code=1)
+        demo.run("--demo", "start", "2")
+        plan = demo.run("--demo", "rotate", "--all", "--plan")
         for name in ("RABBITMQ_ERLANG_COOKIE", "POSTGRES_PASS", "POSTGRES_APP_PASS"):
             assert f"{name}: changed" in plan
         assert not demo.state.next_secret_file("cookie").exists()
 
-        with demo.killed_when(lambda said: "step 3 of" in said, "demo", "rotate", "--all"):
+        with demo.killed_when(lambda said: "step 3 of" in said, "--demo", "rotate", "--all"):
             new_cookie = demo.state.next_secret_file("cookie").read_text().strip()
         # It crashes with the old cookie in its settings, and the new one in use.
         stale = next(one for one in demo.state.nodes if one.is_up)
-        demo.run("demo", "kill", str(stale.number))
-        demo.run("demo", "start", str(stale.number))
-        assert "continuing" in demo.run("demo", "rotate", "--all")
+        demo.run("--demo", "kill", str(stale.number))
+        demo.run("--demo", "start", str(stale.number))
+        assert "continuing" in demo.run("--demo", "rotate", "--all")
 
         assert Secrets(demo.state).values["cookie"] == new_cookie
         old.assert_replaced(demo.state)
         assert "unsigned" not in demo.run("--demo", "history")
-        wait_until(lambda: demo.json("demo", "status")["verdict"] == "healthy", PATIENCE_SECONDS, "it is healthy")
+        wait_until(lambda: demo.json("--demo", "status")["verdict"] == "healthy", PATIENCE_SECONDS, "it is healthy")
         assert "Hello, Ada" in demo.run("--demo", "task", "submit", "hello", "--payload", "Ada", "--wait")
-        assert demo.json("demo", "up", "--plan")["steps"] == []
+        assert demo.json("--demo", "up", "--plan")["steps"] == []
 
 
 def assert_one_lease(events):
@@ -53,7 +53,7 @@ def test_five_cookie_rotations_in_a_row_lose_nothing():
     with typed_demo(3, "4.2") as demo, counted(demo.servers()) as ledger:
         cookies = {Secrets(demo.state).values["cookie"]}
         for _ in range(5):
-            demo.run("demo", "rotate", "cookie")
+            demo.run("--demo", "rotate", "cookie")
             cookies.add(Secrets(demo.state).values["cookie"])
             goes_on(ledger)
             assert_one_lease(demo.json("--demo", "history", "--count", "1000"))

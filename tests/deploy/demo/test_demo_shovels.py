@@ -34,7 +34,7 @@ def test_a_member_that_returns_to_a_new_cluster_starts_no_second_shovel():
         demo.home.api("PUT", f"parameters/shovel/{VHOST}/news", {"value": SHOVEL})  # on the first member
         assert_forwards_once(demo.home)
 
-        demo.run("demo", "kill", "2")
-        demo.run("demo", "start", "2")
+        demo.run("--demo", "kill", "2")
+        demo.run("--demo", "start", "2")
 
         assert_forwards_once(demo.home)

@@ -17,7 +17,7 @@ from tests.support.clusters.typed_demo import typed_demo
 from tests.support.printed_lines import assert_clients_work, closing
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(2400)]
-UP = ("demo", "up")
+UP = ("--demo", "up")
 
 
 def runs_a_task(demo):
@@ -73,7 +73,7 @@ def test_everything_works_without_plain_ports(demo):
 def test_certificates_are_renewed_and_tls_is_turned_off_again(demo):
     found = demo.state
     before = certificates_of(found)
-    demo.run("demo", "rotate", "certificates", "cookie", "--yes")
+    demo.run("--demo", "rotate", "certificates", "cookie", "--yes")
     assert before.isdisjoint(certificates_of(found))
     assert demo.json(*UP, "--plan")["steps"] == []
 

@@ -1,4 +1,4 @@
-"""The command `demo up` on an existing demo whose supervisors do nothing, and whose cluster is always whole."""
+"""The command `up` on an existing demo whose supervisors do nothing, and whose cluster is always whole."""
 
 import io
 import json
@@ -62,11 +62,11 @@ def test_an_exported_series_upgrades_the_demo_only_with_consent(demo, monkeypatc
         node.kill(demo.demo, number)
     before = demo.demo
 
-    assert run(["demo", "up"]) == 1
+    assert run(["--demo", "up"]) == 1
     assert "needs your consent (cannot be undone" in capsys.readouterr().err
     assert demo.demo == before
 
-    assert run(["demo", "up", "--yes"]) == 0
+    assert run(["--demo", "up", "--yes"]) == 0
     assert [demo.runs_on(number)[2] for number in (1, 2, 3)] == ["4.2.5"] * 3
 
 
@@ -74,7 +74,7 @@ def test_an_upgrade_that_drops_transient_messages_names_both_reasons(demo, monke
     monkeypatch.setenv("RABBITMQ", "4.2")
     demo.transient = [{"vhost": "/", "queue": "cache", "messages": 1}]
 
-    assert run(["demo", "up"]) == 1
+    assert run(["--demo", "up"]) == 1
     assert "needs your consent (cannot be undone; discards messages" in capsys.readouterr().err
 
 
@@ -82,14 +82,14 @@ def test_a_closed_standard_input_is_no_consent(demo, monkeypatch, capsys):
     monkeypatch.setenv("RABBITMQ", "4.2")
     monkeypatch.setattr("sys.stdin", None)
 
-    assert run(["demo", "up"]) == 1
+    assert run(["--demo", "up"]) == 1
     assert "confirm with --yes" in capsys.readouterr().err
 
 
 def test_an_upgrade_that_was_agreed_to_continues_unasked(demo):
     demo.platform(version="4.2.5").deploy(["rmq1"])
 
-    assert run(["demo", "up"]) == 0
+    assert run(["--demo", "up"]) == 0
     assert demo.runs_on(3)[2] == "4.2.5"
 
 
@@ -99,7 +99,7 @@ def test_a_stopped_member_gets_an_older_patch_release_only_with_consent(demo, ca
     disk.state_dir.mkdir(parents=True, exist_ok=True)
     disk.write_marker(Marker("cluster", Stage.MEMBER, 1, version="4.1.8"))
 
-    assert run(["demo", "up"]) == 1
+    assert run(["--demo", "up"]) == 1
     assert "needs your consent (a downgrade" in capsys.readouterr().err
 
 
@@ -115,7 +115,7 @@ def test_a_signal_ends_the_note_and_says_how_to_continue(demo, monkeypatch, caps
     monkeypatch.setattr(DemoPlatform, "deploy", deploy)
     demo.edit("heartbeat = 30")
 
-    assert run(["demo", "up"]) == 128 + number
+    assert run(["--demo", "up"]) == 128 + number
     assert (demo.notes[-2][0], demo.notes[-1]) == ("--note", ("--end-note",))
     assert "To continue it, type: " in capsys.readouterr().out
 
@@ -128,5 +128,5 @@ def test_each_member_of_a_new_demo_gets_a_test_message(demo, monkeypatch, capsys
     monkeypatch.setattr(commands.acts, "is_there", lambda _: False)
     monkeypatch.setattr(commands.acts, "up", lambda *_, **__: None)
 
-    assert run(["demo", "up"]) == code
+    assert run(["--demo", "up"]) == code
     assert f"rmq1, rmq2, rmq3: a test message {result}" in capsys.readouterr().out

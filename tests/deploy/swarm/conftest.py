@@ -2,11 +2,13 @@
 
 import gc
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from rmqcluster import assets
 from rmqcluster.cli.main import run as run_command
 from rmqcluster.deploy.swarm.deploy import up
 from rmqcluster.deploy.swarm.engine.client import Engine
@@ -61,7 +63,7 @@ def engine(server: EngineServer) -> Iterator[Engine]:
 
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
-    """Runs a command line in an empty directory, with the variables that are given and no engine unless one is."""
+    """Runs a command line in a stack's directory, with the variables that are given and no engine unless one is."""
     for name in list(os.environ):
         if name.startswith(("RMQCLUSTER_", "REDIS_", "RABBITMQ_", "MQ_", "POSTGRES_", "DOCKER_", "STACK", "SINGLE_")):
             monkeypatch.delenv(name)
@@ -74,7 +76,9 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureF
     def call(*arguments: str, **variables: str) -> tuple[int, str, str]:
         for name, value in variables.items():
             monkeypatch.setenv(name, value)
-        code = run_command(["swarm", *arguments])
+        if arguments[0] != "init" and not Path("compose.yml").exists():
+            shutil.copy(assets.ROOT / "compose.yml", here)
+        code = run_command(arguments)
         said = capsys.readouterr()
         return code, said.out, said.err
 

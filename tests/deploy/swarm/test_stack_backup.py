@@ -1,4 +1,4 @@
-"""`swarm backup` and `swarm restore`: a stand-in for `docker exec` runs their commands beside real servers."""
+"""`backup` and `restore`: a stand-in for `docker exec` runs their commands beside real servers."""
 
 import os
 import shlex

@@ -1,4 +1,4 @@
-"""`rmqcluster swarm …` for the whole stack, against an engine on a socket: what is asked and changed, and its end."""
+"""The commands for the whole stack, against an engine on a socket: what is asked and changed, and its end."""
 
 import os
 import shutil
@@ -18,13 +18,13 @@ from tests.support.engine_server import HERE, TEMPLATE, EngineServer, Run, frame
 from tests.support.terminal import Terminal
 
 TOP = Path(__file__).parents[3]
-CHANGING = ("down", "restart", "purge", "redis-flush", "redis-clear-cluster", "postgres-drop-db")
+CHANGING = ("down", "restart", "purge", "redis-flush", "postgres-drop-db")
 
 
 @pytest.mark.parametrize("typed", ["", "other", "FOG", "fog "])
 def test_clean_with_another_name_changes_nothing(deployed: EngineServer, run: Run, typed: str) -> None:
     """Only the stack's very name removes its data."""
-    code, _, err = run("clean", "--stack", typed, **deployed.environment)
+    code, _, err = run("clean", "--name", typed, **deployed.environment)
 
     assert (code, deployed.changes) == (1, [])
     assert f"{typed!r} is not fog. Nothing was changed" in err
@@ -32,7 +32,7 @@ def test_clean_with_another_name_changes_nothing(deployed: EngineServer, run: Ru
 
 def test_clean_wants_the_name_of_this_stack(deployed: EngineServer, run: Run) -> None:
     """The default name does not answer for a stack with another one."""
-    assert run("clean", "--stack", "fog", STACK="mine", **deployed.environment)[0] == 1
+    assert run("clean", "--name", "fog", STACK="mine", **deployed.environment)[0] == 1
     assert deployed.changes == []
 
 
@@ -46,17 +46,17 @@ def test_clean_asks_when_no_name_is_given(
         with path.open() as typed:
             monkeypatch.setattr("sys.stdin", typed)
             code, _, err = run("clean", **deployed.environment)
-        assert (code, "confirm with --stack" in err) == (1, not answer)
+        assert (code, "confirm with --name" in err) == (1, not answer)
     assert deployed.changes == []
 
 
 def test_clean_without_an_image_changes_nothing(deployed: EngineServer, run: Run) -> None:
     """What removes the volumes is looked for before anything is stopped."""
     del deployed.answers["GET /images/rmqcluster:latest/json"]
-    code, _, err = run("clean", "--stack", "fog", **deployed.environment)
+    code, _, err = run("clean", "--name", "fog", **deployed.environment)
 
     assert (code, deployed.changes) == (78, [])
-    assert "--stack fog build" in err
+    assert "rmqcluster build" in err
 
 
 def test_clean_works_with_the_image_that_is_deployed(
@@ -76,7 +76,7 @@ def test_clean_works_with_the_image_that_is_deployed(
         "POST /services/create": (201, {"ID": "s1"}),
         "DELETE /services/s1": (200, {}),
     }
-    assert run("clean", "--stack", "fog", **deployed.environment)[0] == 0
+    assert run("clean", "--name", "fog", **deployed.environment)[0] == 0
     (job,) = [body for body in deployed.bodies if body]
     assert job["TaskTemplate"]["ContainerSpec"]["Image"] == "host/path@sha256:1"
 
@@ -126,13 +126,13 @@ def test_what_cannot_be_reached_is_not_unhealthy(server: EngineServer, run: Run)
     assert [line for line in out.splitlines() if line.endswith(": unreachable")] == [
         f"{name}: unreachable" for name in ("rabbitmq1", "rabbitmq2", "rabbitmq3", "redis", "postgres")
     ]
-    assert "is not deployed. Type:  rmqcluster --stack fog up" in out
+    assert "is not deployed. Type:  rmqcluster up" in out
 
 
 @pytest.mark.ci
 def test_the_health_report_is_refreshed_until_q(server: EngineServer, run: Run) -> None:
     """On a full screen; the exit code is that of the last report."""
-    with Terminal("-m", "rmqcluster", "swarm", "health", "--watch", **server.environment) as screen:
+    with Terminal("-m", "rmqcluster", "--stack", "fog", "health", "--watch", **server.environment) as screen:
         screen.until("redis: unreachable")
         screen.type("q")
 
@@ -142,7 +142,7 @@ def test_the_health_report_is_refreshed_until_q(server: EngineServer, run: Run) 
 
 @pytest.mark.parametrize(
     "arguments",
-    [("up",), ("down", "--yes"), ("clean", "--stack", "fog"), ("status",), ("health",), ("logs",), ("debug",), ("ui",)],
+    [("up",), ("down", "--yes"), ("clean", "--name", "fog"), ("logs",), ("debug",), ("ui",)],
 )
 def test_without_an_engine(run: Run, arguments: tuple[str, ...]) -> None:
     """Nobody at the socket: exit 69, what happened and what to do, and no traceback."""
@@ -155,7 +155,7 @@ def test_without_an_engine(run: Run, arguments: tuple[str, ...]) -> None:
 
 def test_up_says_what_is_missing(server: EngineServer, run: Run) -> None:
     """Swarm, `.env`, labels, secrets, images: each with its command, and nothing is deployed."""
-    assert "--stack fog init" in run("up", **server.environment)[2]
+    assert "rmqcluster init" in run("up", **server.environment)[2]
     server.answers["GET /info"] = (200, {"Swarm": {"LocalNodeState": "inactive"}})
     (made(Path.cwd()) / ".env").write_text("")
     code, _, err = run("up", **server.environment)
@@ -194,15 +194,15 @@ def test_before_a_build_images_are_no_lack(server: EngineServer, run: Run, monke
     monkeypatch.chdir(TOP)
     node = {"ID": "id-manager1", "Spec": {"Role": "manager", "Availability": "active"}, "Status": {"State": "ready"}}
     server.answers["GET /nodes"] = (200, [node])
-    code, _, err = run("check", "--before-build", ENV_FILE=str(TOP / ".env.example"), **server.environment)
+    code, out, _ = run("check", "--before-build", ENV_FILE=str(TOP / ".env.example"), **server.environment)
     assert code == 78
-    assert [advised(line) for line in err.splitlines()[1:]] == [*("init", "SINGLE_HOST=1 up")]
+    assert [advised(line) for line in out.splitlines()[1:-1]] == ["init", "SINGLE_HOST=1 up"]
 
     filled = server.socket.with_name("filled.env")
     environment.write(TOP / ".env.example", filled)
     variables = {"ENV_FILE": str(filled), "SINGLE_HOST": "1", **server.environment}
     code, out, _ = run("check", "--before-build", **variables)
-    assert (code, out) == (0, "ready: Swarm, labels, secrets are there (10 services)\n")
+    assert (code, out) == (0, "The configuration is valid.\n")
     assert run("check", **variables)[0] == 78
     assert server.changes == []
 
@@ -211,18 +211,18 @@ def test_env_writes_one_and_keeps_it(run: Run) -> None:
     """The first time it writes, and names what it filled in but not with what; later it adds only what is missing."""
     Path(".env.example").write_text("REDIS_PASS=\n")
     shutil.copy(TOP / "compose.yml", "compose.yml")
-    code, out, _ = run("env")
+    code, out, _ = run("init")
     written = Path(".env").read_text()
 
     assert code == 0
     assert "REDIS_PASS" in out
     assert written.strip().partition("=")[2] not in out
-    code, out, _ = run("env")
+    code, out, _ = run("init")
     assert code == 0
     assert "got random values for RABBITMQ_ERLANG_COOKIE, REDIS_ADMIN_PASS, MQ_ADMIN_PASS" in out
     completed = Path(".env").read_text()
     assert completed.startswith(written)
-    assert "has all secrets" in run("env")[1]
+    assert "has all secrets" in run("init")[1]
     assert Path(".env").read_text() == completed
 
 
@@ -231,7 +231,7 @@ def test_restart_of_nothing_is_refused(server: EngineServer, run: Run) -> None:
     code, out, err = run("restart", **server.environment)
 
     assert (code, out) == (1, "")
-    assert "is not deployed. Type:  rmqcluster --stack fog up" in err
+    assert "is not deployed. Type:  rmqcluster up" in err
 
 
 def test_down_of_nothing_is_fine(server: EngineServer, run: Run) -> None:
@@ -254,7 +254,7 @@ def test_hosts_that_keep_volumes_are_told(deployed: EngineServer, run: Run, monk
         "DELETE /services/s1": (200, {}),
         "GET /tasks": (200, [done]),
     }
-    code, out, _ = run("clean", "--stack", "fog", **deployed.environment)
+    code, out, _ = run("clean", "--name", "fog", **deployed.environment)
 
     assert code == 1
     assert "  here: no volume of fog is left" in out

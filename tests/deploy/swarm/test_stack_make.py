@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from rmqcluster.cli.main import _swarm, cli
+from rmqcluster.cli.main import cli
 from tests.support.common import PATIENCE_SECONDS
 
 TOP = Path(__file__).parents[3]
@@ -17,22 +17,15 @@ MAKEFILE = (TOP / "Makefile").read_text()
 RULE = re.compile(r"^([a-z][a-z-]*):(.*?)(?:## (.*))?\n((?:\t.*\n)*)", re.M)
 RULES = {found[1]: found for found in RULE.finditer(MAKEFILE)}
 ON_THE_STACK = (
-    *("up", "down", "restart", "clean", "env", "status", "health", "rabbitmq", "redis", "postgres", "rabbitmq-cli"),
+    *("up", "down", "restart", "clean", "status", "health", "rabbitmq", "redis", "postgres", "rabbitmq-cli"),
     *("redis-cli", "postgres-cli", "logs", "logs-follow", "debug", "monitor", "rabbitmq-ui", "rabbitmq-purge"),
-    *("redis-flush", "redis-clear-cluster", "postgres-create-db", "postgres-drop-db", "render"),
+    *("redis-flush", "redis-clear-cluster", "postgres-create-db", "postgres-drop-db"),
 )
 OTHERS = (
-    *("help", "all", "build", "demo", "demo-status", "demo-kill", "demo-start", "demo-down", "test", "test-failover"),
+    *("help", "all", "demo", "test", "test-failover"),
     *("test-swarm", "test-matrix", "lint", "bench", "sim", "chaos"),
 )
 DESTROYING = ("down", "restart", "rabbitmq-purge", "redis-flush", "redis-clear-cluster", "postgres-drop-db")
-
-
-@pytest.fixture(scope="module")
-def swarm() -> click.Group:
-    found = _swarm()
-    assert isinstance(found, click.Group)
-    return found
 
 
 @pytest.mark.parametrize("target", [*ON_THE_STACK, *OTHERS])
@@ -66,15 +59,15 @@ PLAIN = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
 
 
 @pytest.mark.parametrize("target", ON_THE_STACK)
-def test_targets_of_the_stack_call_commands_that_exist(target: str, swarm: click.Group) -> None:
-    """One command of `rmqcluster swarm` does the work, and takes what the recipe gives it."""
+def test_targets_of_the_stack_call_commands_that_exist(target: str) -> None:
+    """One command of `rmqcluster` does the work, and takes what the recipe gives it."""
     (line,) = recipe(target, "YES=1", "NAME=redis", "DB=x", "STACK=y").splitlines()
-    start = ".venv/bin/python -m rmqcluster swarm "
+    start = ".venv/bin/python -m rmqcluster --stack . "
     assert line.startswith(start)
     name, *arguments = line.removeprefix(start).replace("'", "").split()
-    command = swarm.commands[name]
+    command = cli.get_command(click.Context(cli), name)
 
-    command.make_context(name, arguments, parent=click.Context(swarm))
+    command.make_context(name, arguments, parent=click.Context(cli))
 
 
 @pytest.mark.parametrize(("word", "is_on"), [("1", True), ("Yes", True), ("ON", True), ("no", False), ("0", False)])
@@ -94,29 +87,23 @@ def test_who_destroys_asks(target: str) -> None:
 def test_clean_takes_no_yes() -> None:
     """Only the stack's name answers for a script."""
     assert "--yes" not in recipe("clean", "YES=1")
-    assert "--stack" not in recipe("clean", "YES=1")
-    assert recipe("clean", "STACK=fog").rstrip().endswith("clean --stack 'fog'")
-
-
-def test_every_swarm_command_has_help(swarm: click.Group) -> None:
-    """Each command says what it is for."""
-    assert all(command.help for command in swarm.commands.values())
-    assert cli.get_command(click.Context(cli), "swarm") is not None
+    assert "--name" not in recipe("clean", "YES=1")
+    assert recipe("clean", "STACK=fog").rstrip().endswith("clean --name 'fog'")
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("arguments", [[], ["logs", "--follow", "x"]])
+@pytest.mark.parametrize("arguments", [["debug"], ["logs", "--follow", "x"]])
 def test_without_the_sdk_it_says_what_to_do(arguments: list[str]) -> None:
     """Inside the image, where Docker's SDK is not, every command ends with words, and so does nothing else."""
     script = (
         "import sys; sys.modules['docker'] = None\n"
-        "from rmqcluster.cli.main import run; sys.exit(run(['swarm', *sys.argv[1:]]))"
+        "from rmqcluster.cli.main import run; sys.exit(run(['--stack', 'fog', *sys.argv[1:]]))"
     )
     argv = [sys.executable, "-c", script, *arguments]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False, cwd=TOP)
 
     assert done.returncode == 78
-    words = "rmqcluster: the module docker is not here: the stack is deployed from outside of its containers\n"
+    words = "rmqcluster: the module docker is not here: a stack is operated from outside of its containers\n"
     assert (done.stdout, done.stderr) == ("", words)
 
 

@@ -1,4 +1,4 @@
-"""`rmqcluster swarm …` for single parts of the stack: their logs, consoles and data."""
+"""The commands for single parts of the stack: their logs, consoles and data."""
 
 import os
 import subprocess
@@ -144,7 +144,7 @@ def test_logs_of_nothing_say_what_to_do(server: EngineServer, run: Run) -> None:
     """A stack that is not deployed has no service that could be misspelt."""
     code, _, err = run("logs", **server.environment)
 
-    assert (code, err) == (1, "rmqcluster: stack fog is not deployed. Type:  rmqcluster --stack fog up\n")
+    assert (code, err) == (1, "rmqcluster: stack fog is not deployed. Type:  rmqcluster up\n")
 
 
 def test_redis_that_refuses_is_no_success(deployed: EngineServer, run: Run) -> None:
@@ -226,7 +226,7 @@ def test_psql_is_in_the_database_of_the_stack(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "described", "words"),
     [
-        (("cli", "redis"), '"REDIS_URL_FILE":"/run/secrets/redis_url"', "uses an external Redis"),
+        (("shell", "redis"), '"REDIS_URL_FILE":"/run/secrets/redis_url"', "uses an external Redis"),
         (("redis-flush",), '"REDIS_HOST":"cache"', "uses an external Redis"),
         (("show", "redis"), '"REDIS_HOST":"redis"', "redis of stack fog is not deployed"),
         (("show", "postgres"), '"POSTGRES_HOST":"db"', "uses an external PostgreSQL"),

@@ -11,6 +11,7 @@ import pytest
 
 from rmqcluster.base.commands import Command
 from rmqcluster.cli import main
+from rmqcluster.cli.jobs import MODULES
 from rmqcluster.cli.main import cli
 from rmqcluster.cli.swarm import changes
 from rmqcluster.deploy.swarm.deploy.inside import Inside
@@ -27,8 +28,8 @@ OF_NO_CLUSTER |= {f"test-{name}" for name in ("slow", "smoke", "versions", "matr
 OF_NO_CLUSTER |= {"demo-setup", "tools", "test-quick"}
 OF_A_CLUSTER = [target for target in TARGETS if target not in OF_NO_CLUSTER]
 SIGNS = {
-    "swarm": r"-m rmqcluster swarm |scripts/build\.sh|--target 'swarm'",
-    "demo": r"-m rmqcluster (--)?demo (?!swarm)|--target 'demo'",
+    "swarm": r"-m rmqcluster --stack \. |--target 'swarm'",
+    "demo": r"-m rmqcluster --demo |--target 'demo'",
 }
 
 
@@ -69,17 +70,28 @@ def test_a_purge_ignores_nothing_that_would_limit_it(wrong: str) -> None:
 
 
 def test_make_says_what_to_type_instead() -> None:
-    assert "rmqcluster --demo down" in make("down", "TARGET=demo").stderr
-    assert "Type: make plan" in make("up", "PLAN=1").stderr
+    assert "rmqcluster --help" in make("up", "PLAN=1").stderr
     assert "TARGET=demo or TARGET=swarm" in make("up", TARGET="dmeo").stderr
 
 
-def test_targets_keep_what_they_could_do() -> None:
-    for target in ("plan", "up", "scale", "rotate", "finalize", "convert", "backup", "restore", "restart", "status"):
-        assert reached(target, "TARGET=demo") == {"demo"}
-    assert reached("convert", "PLAN=1", "QUEUE=a", "VHOST=b") == reached("up", "PLAN=0", QUEUE="mine") == {"swarm"}
+def test_only_what_was_typed_for_make_is_refused() -> None:
+    assert reached("up", "PLAN=0", QUEUE="mine") == {"swarm"}
     assert reached("demo", STACK="exported") == {"demo"}
     assert make("lint", TARGET="x86_64-linux-gnu").returncode == 0
+
+
+@pytest.mark.parametrize("cluster", [[], ["TARGET=demo"]])
+def test_make_down_is_the_command_that_keeps_the_data(cluster: list[str]) -> None:
+    assert make("down", "YES=1", *cluster).stdout.split()[-2:] == ["down", "--yes"]
+
+
+def test_a_recipe_acts_on_the_stack_whatever_the_settings_name(deployed: EngineServer, run: Run) -> None:
+    words = shlex.split(make("down", "YES=1", "STACK=shop").stdout)[3:]
+
+    code, out, _ = run(*words, REDIS_URL="redis://127.0.0.1:1", STACK="shop", **deployed.environment)
+
+    assert code == 0
+    assert "stack shop is down" in out
 
 
 def commands(group: click.Group, path: tuple[str, ...] = ()) -> dict[tuple[str, ...], click.Command]:
@@ -91,22 +103,20 @@ def commands(group: click.Group, path: tuple[str, ...] = ()) -> dict[tuple[str, 
 
 
 COMMANDS = commands(cli)
-WITH_OPTION = {path for path, command in COMMANDS.items() if any("--demo" in one.opts for one in command.params)}
-WITH_SESSION = {path for path in WITH_OPTION if path[0] != "swarm"}
-NOT_FOR_DEMO = [path for path in COMMANDS if path not in WITH_SESSION and path[0] not in ("demo", "completion")]
+WITH_SESSION = {path for path, command in COMMANDS.items() if any("--demo" in one.opts for one in command.params)}
+NOT_FOR_DEMO = [path for path in COMMANDS if path not in WITH_SESSION and path != ("completion",)]
 
 
 @pytest.mark.usefixtures("run")
 @pytest.mark.parametrize("path", NOT_FOR_DEMO, ids=" ".join)
 def test_a_command_that_cannot_use_the_demo_refuses_it(path, monkeypatch, capsys) -> None:
-    if path not in WITH_OPTION:  # the others refuse it as they choose their cluster
-        monkeypatch.setattr(COMMANDS[path], "callback", lambda **_: pytest.fail("it ran"))
+    monkeypatch.setattr(COMMANDS[path], "callback", lambda **_: pytest.fail("it ran"))
 
     assert main.run(["--demo", *path]) == 64
     said = capsys.readouterr().err
     assert "--demo names the demo" in said
     advised = said.rpartition(":  rmqcluster ")[2].removeprefix("--demo ").split()
-    assert advised[0] in {"COMMAND", "--help", *main.MODULES}
+    assert advised[0] in {"--help", *MODULES}
     assert main.run([*path, "--demo"]) == 64
 
 
@@ -127,19 +137,11 @@ def test_every_other_command_gets_the_demo_from_either_place(path, monkeypatch) 
             main.run(words)
 
 
-def test_a_purge_of_the_demo_leaves_the_stack_alone(deployed: EngineServer, run: Run, monkeypatch, capsys) -> None:
-    monkeypatch.setenv("DOCKER_HOST", deployed.environment["DOCKER_HOST"])
-
-    assert main.run(["--demo", "swarm", "purge", "--yes"]) == 64
-    assert main.run(["--demo", "swarm", "--", "purge", "--yes"]) == 64
-    assert main.run(["--demo", "swarm", "messages", "peek", "a"]) == 64
-    assert capsys.readouterr().err.endswith("type:  rmqcluster --demo messages peek a\n")
-    with monkeypatch.context() as elsewhere:
-        elsewhere.setenv("DEMO_DIR", "/srv/other")
-        assert main.run(["--demo", "swarm", "clean"]) == 64
-    assert capsys.readouterr().err.endswith("type:  DEMO_DIR=/srv/other rmqcluster --demo clean\n")
-    assert run("run", "--demo", "clear")[0] == 64
-    assert run("purge", "--yes", TARGET="demo")[0] == 64
+@pytest.mark.parametrize("command", ["purge", "redis-flush", "postgres-drop-db"])
+def test_a_command_for_the_demo_leaves_the_stack_alone(deployed: EngineServer, run: Run, command: str) -> None:
+    assert run("--demo", command, "--yes", **deployed.environment)[0] != 0
+    assert run("--demo", "--stack", ".", command, "--yes")[0] == 64
+    assert run(command, "--yes", TARGET="demo")[0] == 64
     assert deployed.asked == []
 
 
@@ -177,26 +179,10 @@ def passed(deployed: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch):
 
 
 @pytest.mark.parametrize("name", ["orders", "--all", "--demo", "--help", "-q", "--", "a b"])
-@pytest.mark.parametrize("way", ["", "run", "run --"])
-def test_a_printed_command_keeps_its_names_on_the_way_into_the_stack(passed, way: str, name: str) -> None:
+def test_a_printed_command_keeps_its_names_on_the_way_into_the_stack(passed, name: str) -> None:
     words = Command.naming("convert", name, vhost="/fog").words
 
-    assert passed(f"{way} {words}") == ["convert", "--vhost", "/fog", "--", name]
-
-
-@pytest.mark.parametrize(
-    ("typed", "inside"),
-    [
-        ("convert -- --all --yes", "convert --all --yes"),
-        ("convert -- -q", "convert -- -q"),
-        ("run -- status --json", "status --json"),
-        ("run status -- --json", "status --json"),
-        ("task -- submit hello --wait", "task submit hello --wait"),
-        ("task definitions enable -- -a", "task definitions enable -- -a"),
-    ],
-)
-def test_a_separator_before_the_command_or_its_options_is_not_passed_on(passed, typed: str, inside: str) -> None:
-    assert passed(typed) == inside.split()
+    assert passed(words) == ["convert", "--vhost=/fog", "--", name]
 
 
 @pytest.mark.parametrize("command", ["restart", "purge", "down", "clean", "redis-flush", "postgres-drop-db"])
@@ -214,7 +200,7 @@ def test_a_command_inside_the_stack_learns_its_name(deployed: EngineServer, run:
     (tmp_path / "docker").write_text(f'#!/bin/sh\necho "$@" >{tmp_path}/arguments\n')
     (tmp_path / "docker").chmod(0o755)
 
-    assert run("run", "clear", PATH=str(tmp_path), STACK="staging", **deployed.environment)[0] == 0
+    assert run("clear", PATH=str(tmp_path), STACK="staging", **deployed.environment)[0] == 0
     arguments = (tmp_path / "arguments").read_text()
     assert arguments.startswith("exec -i --env=STACK_OPERATED=staging ")
     assert arguments.endswith(" c1 rmqcluster clear\n")

@@ -236,7 +236,7 @@ def test_a_file_of_definitions_is_copied(typed: Run, docker: Path) -> None:
 
 
 def test_advice_is_for_the_shell_in_which_it_is_read(typed: Run, run: Run, docker: Path) -> None:
-    run("run", "queues")
+    run("--stack", "fog", "queues")
     assert f"--env={COMMAND_VARIABLE}=rmqcluster --stack fog" in last_call(docker)["flags"]
     typed("shell", "rabbitmq")
     assert f"--env={COMMAND_VARIABLE}=" in last_call(docker)["flags"]
@@ -261,23 +261,6 @@ def test_ctrl_c_reaches_the_command_inside(typed: Run, docker: Path, deployed: E
             assert command.wait(PATIENCE_SECONDS) == -2
         finally:
             command.kill()
-
-
-@pytest.mark.parametrize(
-    ("words", "shown"),
-    [
-        (("task", "--help"), "accept-empty"),
-        (("task", "submit", "--help"), "--payload"),
-        (("run", "drain", "--help"), "rmqcluster drain [OPTIONS]"),
-        (("run", "--", "drill", "-h"), "--publishers"),
-        (("run", "--help"), "swarm run [OPTIONS]"),
-    ],
-)
-def test_the_real_help_needs_no_stack(run: Run, words: tuple[str, ...], shown: str) -> None:
-    code, out, _ = run(*words)
-
-    assert code == 0
-    assert shown in out
 
 
 def exits_with(deployed: EngineServer, *codes: int) -> None:

@@ -65,7 +65,7 @@ def test_what_applications_observe_is_kept():
             before = mover.count("replicated")
         rig.fill(old, "replicated", 50)
         wait_until(lambda: "is full" in site.status(), SECONDS, "the refusal")
-        with demo.running("demo", "rotate", "cookie", "--yes") as (rotation, output):
+        with demo.running("--demo", "rotate", "cookie", "--yes") as (rotation, output):
             await_line(rotation, output, "restarted")
             site.home.api("DELETE", f"policies/{VHOST}/full")  # it ends only when the cluster is healthy
             assert rotation.wait(SECONDS) == 0

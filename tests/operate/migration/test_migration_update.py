@@ -58,9 +58,9 @@ def test_forwarding_goes_on_and_the_password_goes_only_to_a_named_source(earlier
         forwards_more()
 
         install_this_code(installed)
-        demo.run("demo", "up", "--yes")
+        demo.run("--demo", "up", "--yes")
         forwards_more()
-        demo.run("demo", "rotate", "cookie", "--yes")
+        demo.run("--demo", "rotate", "cookie", "--yes")
         forwards_more()
 
         if release == WITHOUT_SIGNATURES:

@@ -7,7 +7,7 @@ import pytest
 
 from rmqcluster.cluster.core.hosts import STACK_VARIABLE
 from rmqcluster.errors import WrongArgument
-from rmqcluster.operate.targets.choice import Endpoint, Named, TheDemo, TheSettings, TheStack, chosen
+from rmqcluster.operate.targets.choice import Endpoint, Named, TheDemo, TheSettings, TheStack, chosen, this_stack
 
 COMPOSE = Path(__file__).parents[3] / "compose.yml"
 COOKIE = "RABBITMQ_ERLANG_COOKIE=secret\n"
@@ -88,7 +88,7 @@ def test_a_redis_outside_the_stack_wins_over_the_directory_but_not_over_the_opti
 
     assert choice(stack, environ) == TheSettings(name)
     assert choice(stack, environ, stack=".") == TheStack(stack, option="--stack .")
-    assert choice(stack, environ, swarm=True) == TheStack(stack, option="--stack .")
+    assert this_stack(stack, environ) == TheStack(stack, option="--stack .")
 
 
 @pytest.mark.parametrize(
@@ -111,6 +111,10 @@ def test_the_option_names_a_directory_or_a_stack(stack, elsewhere):
 def test_a_stack_has_the_files_of_this_directory_only_if_they_are_its_own(stack):
     assert choice(stack, stack="fog").directory == stack
     assert choice(stack, stack="shop").directory is None
+
+
+def test_the_variable_names_the_stack_of_this_directory_also_with_the_option(stack):
+    assert choice(stack, {"STACK": "shop"}, stack=".") == TheStack(stack, option="--stack .")
 
 
 def test_the_variable_names_a_stack_only_where_no_setting_names_a_cluster(elsewhere):

@@ -47,13 +47,13 @@ class DemoSite:
         return next(node.number for node in self.demo.state.nodes if node.name == name)
 
     def kill_member(self, name):
-        self.demo.run("demo", "kill", str(self.number(name)))
-        self.demo.run("demo", "start", str(self.number(name)))
+        self.demo.run("--demo", "kill", str(self.number(name)))
+        self.demo.run("--demo", "start", str(self.number(name)))
 
     def wipe_member(self, name):
-        self.demo.run("demo", "kill", str(self.number(name)))
+        self.demo.run("--demo", "kill", str(self.number(name)))
         shutil.rmtree(self.demo.state.node_directory(self.number(name)) / "mnesia")
-        self.demo.run("demo", "start", str(self.number(name)))
+        self.demo.run("--demo", "start", str(self.number(name)))
 
     def status(self):
         with self.running("status") as (command, output):

@@ -1,6 +1,6 @@
 """The stack as an operator deploys it: with make on one host of a swarm, and an `.env` of its own.
 
-stack = Stack(swarm, directory)          # make env
+stack = Stack(swarm, directory)          # rmqcluster init
 stack.make("up")                         # what it printed; another exit code than 0 fails the test
 stack.fails("up")                        # the other way round
 with stack.under_load(restarts=BROKERS): # publishes in the meantime; `robustness.validator` judges afterwards
@@ -54,7 +54,7 @@ class Stack:
         single = {"SINGLE_HOST": "1"} if len(swarm.hosts) == 1 else {"TASKS": "no"}
         self._variables = {"ENV_FILE": str(self.env_file), "YES": "1", **single, **variables}
         is_new = not self.env_file.exists()
-        self.make("env")
+        self.succeeds("init")
         if is_new:
             self.set(**NO_PRODUCTION)
 
@@ -78,20 +78,15 @@ class Stack:
         done = self.run_make(target, before=("timeout", "--signal=INT", f"{seconds:g}"))
         return done.stdout + done.stderr
 
-    def run_inside(self, *words: str, host: Host | None = None) -> "subprocess.CompletedProcess[str]":
-        """A command of rmqcluster inside the stack, as an operator on that host gives it."""
-        command = [sys.executable, "-m", "rmqcluster", "swarm", "run", "--", *words]
-        return (host or self.swarm.manager).run(*command, seconds=MAKE_SECONDS)
-
     def run_make(
         self, *targets: str, host: Host | None = None, said: str = "", before: Sequence[str] = (), **variables: str
     ) -> "subprocess.CompletedProcess[str]":
         command = [*before, *self._make(targets, variables)]
         return (host or self.swarm.manager).run(*command, seconds=MAKE_SECONDS, said=said)
 
-    def killed(self, target: str, *, host: Host, at: str, after: float = 0.0, **variables: str) -> str:
-        """What a target printed until it got SIGKILL, `after` seconds after the words `at`."""
-        return host.kill_at(at, *self._make([target], variables), after=after, seconds=MAKE_SECONDS)
+    def killed(self, *words: str, host: Host, at: str, after: float = 0.0) -> str:
+        """What a command printed until it got SIGKILL, `after` seconds after the words `at`."""
+        return host.kill_at(at, *self.command([*words, "--yes"], self.directory), after=after, seconds=MAKE_SECONDS)
 
     def _make(self, targets: Sequence[str], variables: Mapping[str, str]) -> list[str]:
         words = [f"{name}={value}" for name, value in {**self._variables, **variables}.items() if value]
@@ -106,21 +101,18 @@ class Stack:
             (directory / "enabled_plugins").write_text(f"[{','.join(['rabbitmq_management', *plugins])}].\n")
 
     def succeeds(self, *words: str, host: Host | None = None) -> str:
-        """The output of `rmqcluster swarm`; another exit code than 0 fails the test."""
+        """The output of `rmqcluster`; another exit code than 0 fails the test."""
         done = self.run_swarm(*words, host=host)
-        print(f"$ swarm {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
-        assert done.returncode == 0, f"swarm {' '.join(words)} exited with {done.returncode}: {done.stderr}"
+        print(f"$ rmqcluster {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
+        assert done.returncode == 0, f"rmqcluster {' '.join(words)} exited with {done.returncode}: {done.stderr}"
         return done.stdout
 
     def run_swarm(
         self, *words: str, directory: Path | None = None, host: Host | None = None
     ) -> "subprocess.CompletedProcess[str]":
-        """`rmqcluster swarm` in the directory of its files, or in another."""
-        command = self.swarm_command(words, directory or self.directory)
+        """`rmqcluster` in the directory of its files, or in another."""
+        command = self.command(words, directory or self.directory)
         return (host or self.swarm.manager).run(*command, seconds=MAKE_SECONDS)
-
-    def swarm_command(self, words: Sequence[str], directory: Path) -> list[str]:
-        return self.command(["swarm", *words], directory)
 
     def command(self, words: Sequence[str], directory: Path) -> list[str]:
         variables = [f"PYTHONPATH={PROJECT}", *(f"{name}={text}" for name, text in self._variables.items() if text)]
@@ -139,7 +131,7 @@ class Stack:
         self.env_file.write_text("\n".join(lines) + "\n")
 
     def choose_series(self, series: str) -> None:
-        """As an edit of `.env` and `make build`; the suite's own RabbitMQ is the newest."""
+        """As an edit of `.env` and `rmqcluster build`; the suite's own RabbitMQ is the newest."""
         self.set(RABBITMQ_SERIES=series)
         tag_member(self.swarm.hosts, series if series in OLDER_SERIES else None)
 

@@ -69,8 +69,8 @@ def test_a_broker_answers_through_the_proxy_of_this_host(stack: Stack) -> None:
 
 @pytest.mark.smoke
 def test_a_task_runs(stack: Stack) -> None:
-    assert "Hello, Ada!" in stack.make("submit", NAME="hello", PAYLOAD="Ada")
-    assert {"small", "medium", "large"} <= set(stack.make("workers").split())
+    assert "Hello, Ada!" in stack.succeeds("task", "submit", "hello", "--wait", "--payload", "Ada")
+    assert {"small", "medium", "large"} <= set(stack.succeeds("task", "workers").split())
 
 
 @pytest.mark.smoke
@@ -82,9 +82,9 @@ def test_the_workload_is_checked(stack: Stack, images: Images) -> None:
 
 
 def test_a_directory_takes_the_place_of_a_checkout(stack: Stack, tmp_path: Path) -> None:
-    """`swarm init` writes the same stack: with the same `.env`, `swarm up` there finds the running one up to date."""
+    """`init` writes the same stack: with the same `.env`, `up` there finds the running one up to date."""
     variables = {"PYTHONPATH": str(PROJECT), "ENV_FILE": str(stack.env_file), "SINGLE_HOST": "1"}
-    command = ["env", "--chdir", str(tmp_path), sys.executable, "-m", "rmqcluster", "swarm"]
+    command = ["env", "--chdir", str(tmp_path), sys.executable, "-m", "rmqcluster"]
     for words in (["init", "."], ["up"]):
         done = stack.swarm.manager.run(*command, *words, environment=variables, seconds=MAKE_SECONDS)
         assert done.returncode == 0, f"{words}:\n{done.stdout}{done.stderr}"
@@ -106,7 +106,7 @@ def test_a_directory_takes_the_place_of_a_checkout(stack: Stack, tmp_path: Path)
 def test_all_checks_builds_and_deploys(stack: Stack, images: Images) -> None:
     """`make all` from the same sources builds the same image, and finds that the running stack is up to date."""
     said = stack.make("all", STANDIN="" if images.suite == OFFICIAL else images.suite)
-    for words in ("ready: Swarm, labels, secrets", "MB on top of its base", "the running stack is up to date"):
+    for words in ("The configuration is valid", "MB on top of its base", "the running stack is up to date"):
         assert words in said
 
 
@@ -118,7 +118,9 @@ def test_what_cannot_be_deployed_is_refused_before(stack: Stack) -> None:
     second = stack.fails("up", STACK="my.second")
     print(second)
     assert "cannot be the name of a stack" in second
-    assert re.search(r"a network fog-network already exists, of stack fog. Type:  FOG_NETWORK=.*rmqcluster up", second)
+    assert re.search(
+        r"a network fog-network already exists, of stack fog. Type:  FOG_NETWORK=.*rmqcluster .*up", second
+    )
     assert "port 15674, which rabbitmq3 publishes, is taken on manager1" in second
     assert "POSTGRES_DB in .env differs from PostgreSQL's volume" in stack.fails("up", POSTGRES_DB="another_one")
     assert [stack.container(name, host) for name in SERVICES] == before

@@ -33,14 +33,16 @@ def test_a_killed_container_comes_back_by_itself(stack: Stack) -> None:
 
 
 def test_a_task_runs_whatever_was_killed_before(stack: Stack) -> None:
-    """`make submit` prints its result, also right after the loss of a scheduler, a worker, PostgreSQL or a broker."""
+    """A task gives its result, also right after the loss of a scheduler, a worker, PostgreSQL or a broker."""
     host = stack.swarm.manager
     for name in ("scheduler", "worker-small", POSTGRES, "rabbitmq3"):
         host.docker("kill", stack.container(name, host).split()[0])
         if name == POSTGRES:
-            wait_until(lambda: stack.run_make("tasks").returncode == 0, COMES_BACK_SECONDS, "PostgreSQL answers")
-        assert "Hello, Ada!" in stack.make("submit", NAME="hello", PAYLOAD="Ada"), name
-    assert {"small", "medium", "large"} <= set(stack.make("workers").split())
+            wait_until(
+                lambda: stack.run_swarm("task", "summary").returncode == 0, COMES_BACK_SECONDS, "PostgreSQL answers"
+            )
+        assert "Hello, Ada!" in stack.succeeds("task", "submit", "hello", "--wait", "--payload", "Ada"), name
+    assert {"small", "medium", "large"} <= set(stack.succeeds("task", "workers").split())
     stack.await_whole()
 
 

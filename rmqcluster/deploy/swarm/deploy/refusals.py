@@ -127,7 +127,7 @@ def _tls_with_rotation(stack: stack_file.Stack, services: Mapping[str, Service])
 def _lost_task_secrets(project: Project, stack: stack_file.Stack, services: Mapping[str, Service]) -> str | None:
     """Refuse to remove the workers' task secrets just because `.env` does not mention them.
 
-    This manager's `.env` may be from before `swarm app` was run.
+    This manager's `.env` may be from before `app` was run.
     """
     for name in () if project.variables.get(SECRETS) else sorted(services):
         removed = [change.key for change in _differences(stack, services, name) if change.after is NOT_SET]

@@ -45,7 +45,7 @@ FOLLOW_LINES = 1000  # how many lines a task may write between reading its log a
 DEPLOY_SECONDS = 120.0
 PROGRAM = "docker"
 CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]  # in the engine's DriverStatus
-OWN_LABELS = "rmqcluster."  # prefix of the labels on images that `make build` built, and on those built on them
+OWN_LABELS = "rmqcluster."  # prefix of the labels on images that `build` built, and on those built on them
 
 
 class Engine:

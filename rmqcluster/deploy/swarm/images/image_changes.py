@@ -36,7 +36,7 @@ class ImageFacts:
     # The paths that the image declares as volumes. Unless the service mounts one, Swarm deletes it with the container.
     volumes: tuple[str, ...] = ()
     name: str | None = None  # its readable name; for the members' image, the name of its base image
-    base_was_named: bool | None = None  # whether RABBITMQ_BASE named its base when `make build` built it
+    base_was_named: bool | None = None  # whether RABBITMQ_BASE named its base when `build` built it
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,7 @@ def variant(variables: Mapping[str, str]) -> str:
 def _digest(image: Image, name: str, registry: str) -> str | None:
     """Pick one of the image's digests, or return None if it has none.
 
-    One in the repository of `name` is preferred, then one in the registry that `make build` pushes to.
+    One in the repository of `name` is preferred, then one in the registry that `build` pushes to.
     """
     registry_prefix = f"{registry.rstrip('/')}/"
     in_repository = [digest for digest in image.digests if _repository(digest) == _repository(name)]

@@ -1,4 +1,4 @@
-"""Works out what `swarm app` writes into `.env`, and tells the user how an application then submits tasks."""
+"""Works out what `app` writes into `.env`, and tells the user how an application then submits tasks."""
 
 import secrets
 from collections.abc import Mapping, Sequence
@@ -24,7 +24,7 @@ def edits(
 ) -> dict[str, str]:
     """Return the variables that `.env` needs with a new value, so that the workers run these modules.
 
-    Nothing is written here. The parameters hold the options of `swarm app`, and are None if those were not given:
+    Nothing is written here. The parameters hold the options of `app`, and are None if those were not given:
     `source` is `--from`, the directory of the code; `directory` is `--secrets`, the directory of the tasks' secrets;
     and `env_file` is `--env-file`, the file with the application's variables. `environ` is this process's environment.
 

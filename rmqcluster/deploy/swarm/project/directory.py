@@ -87,7 +87,7 @@ def haproxy(size: int, tls: TlsStage = TlsStage.OFF) -> str:
 
 
 def build(directory: Path, dotenv: Path) -> int:
-    """Build the image as `make build` does, from the files of this installation. Returns the exit code."""
+    """Build the images from the files of this installation. Returns the exit code."""
     with TemporaryDirectory(prefix="rmqcluster-build-") as temporary_directory:
         context = Path(temporary_directory, "context")
         shutil.copytree(assets.ROOT, context, ignore=shutil.ignore_patterns("__init__.py", "__pycache__"))

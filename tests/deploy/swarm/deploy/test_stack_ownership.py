@@ -56,7 +56,7 @@ def take_down(stack, monkeypatch, *, host="manager1", cookie=GIVEN[COOKIE]):
     [
         *("up --yes", "up --plan", "up --yes --reuse-secrets --reclaim-volumes", "up --yes --stack fog", "check"),
         *("scale 5 --yes", "rotate --all --yes", "rotate --all --yes --stack fog", "restart --yes", DOWN, CLEAN),
-        *("swarm down --yes", "swarm clean --stack fog", "swarm redis-flush --yes", "replace 2 --yes", "status"),
+        *("--stack . down --yes", "--stack . clean --name fog", "redis-flush --yes", "replace 2 --yes", "status"),
     ],
 )
 def test_the_directory_of_another_cluster_is_refused(stack, typed, line):
@@ -172,7 +172,7 @@ def test_volumes_on_this_host_count_wherever_the_members_would_run(stack, typed,
     assert (typed("up --yes")[0], stack.changes) == (1, [])
 
 
-@pytest.mark.parametrize("line", [CLEAN, "swarm clean --stack fog"])
+@pytest.mark.parametrize("line", [CLEAN, "--stack . clean --name fog"])
 def test_the_volumes_of_another_cluster_are_removed_only_by_name(stack, typed, monkeypatch, line):
     stack.hosts += (node("worker", is_manager=False),)  # this directory would place no member there
     environment.set_values(ENV, OTHER_SECRETS)

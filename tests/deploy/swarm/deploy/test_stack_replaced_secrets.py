@@ -172,7 +172,7 @@ def test_clean_removes_the_record(deployed, run, monkeypatch):
     deployed.answers["GET /configs"] = 200, [{"ID": "r1", "Spec": {"Name": RECORD}}]
     deployed.answers["DELETE /configs/r1"] = 200, {}
 
-    assert run("clean", "--stack", "fog", **deployed.environment)[0] == 0
+    assert run("clean", "--name", "fog", **deployed.environment)[0] == 0
     assert deployed.changes == ["DELETE /configs/r1"]
 
 

@@ -135,7 +135,7 @@ def test_an_older_env_gets_the_roles_password_from_env(run, tmp_path):
     (place / ".env").write_text("".join(f"{name}={value}\n" for name, value in (GIVEN | {"TASKS": "1"}).items()))
 
     assert project.find(place, {}).without_secrets() == []
-    assert "got random values for POSTGRES_APP_PASS;" in run("env")[1]
+    assert "got random values for POSTGRES_APP_PASS;" in run("init")[1]
     assert project.find(place, {}).warnings == ()
     assert "postgres_app_pass" in project.find(place, {}).render()["services"]["scheduler"]["secrets"]
 

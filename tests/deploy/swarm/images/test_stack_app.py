@@ -1,4 +1,4 @@
-"""What goes into the image of `swarm app`, and what the command refuses. tests/swarm builds and runs one."""
+"""What goes into the image of `app`, and what the command refuses. tests/swarm builds and runs one."""
 
 import sys
 import tomllib

@@ -1,4 +1,4 @@
-"""Which images `make build` takes, by a `docker` that has nothing and can pull nothing."""
+"""Which images `build` takes, by a `docker` that has nothing and can pull nothing."""
 
 import os
 import re

@@ -73,7 +73,6 @@ def test_wrong_virtual_hosts_write_nothing(names: str) -> None:
     ("words", "tls", "vhosts"),
     [
         ("init", "1", "all"),
-        ("swarm init .", "1", "all"),
         ("init --hosts=mq1", "1", "all"),
         ("init --production --quorum-vhosts=shop", "1", "shop"),
         ("init --no-production", "off", "none"),

@@ -181,7 +181,7 @@ def test_what_lacks_a_value_is_told() -> None:
 
 @pytest.mark.ci
 def test_the_example_is_all_that_is_needed(checkout: Path) -> None:
-    """`make env` alone gives every secret that the stack wants."""
+    """`init` alone gives every secret that the stack wants."""
     environment.write(checkout / ".env.example", checkout / ".env")
     mine = project.find(checkout, {})
 
