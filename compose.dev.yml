@@ -1,4 +1,4 @@
-# Three members on one machine, for development and CI. docs/compose.md explains it.
+# Three members on one machine, for development and CI. docs/install.md#docker-compose explains it.
 #   docker compose -f compose.dev.yml up --wait
 #   export AMQP_URL=$(docker compose -f compose.dev.yml exec -T proxy cat /run/secrets/amqp_url)
 # Its variables begin with DEV_, because Compose also reads the .env of a stack in this directory.

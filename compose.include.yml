@@ -1,5 +1,5 @@
 # compose.dev.yml for an application's `include:`. Every service and volume begins with "rabbitmq", so the application
-# can have a `redis`, a `proxy` and `secrets` of its own. docs/compose.md has the recipe.
+# can have a `redis`, a `proxy` and `secrets` of its own. docs/install.md#docker-compose has the recipe.
 
 x-member: &member
   environment: {REDIS_HOST: rabbitmq-redis}

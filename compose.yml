@@ -1,7 +1,7 @@
 # The stack for Docker Swarm. `rmqcluster up` deploys it. By hand, where `up` has made the secrets once:
 #   rmqcluster render | docker stack deploy --resolve-image never -c - fog
 #
-# It is not for Compose. For a cluster on this machine, type in a checkout (docs/compose.md):
+# It is not for Compose. For a cluster on this machine, type in a checkout (docs/install.md#docker-compose):
 #   docker compose -f compose.dev.yml up --wait
 #
 # Variables come from the environment, which `make` fills from .env; .env.example explains each. HASH_… are the exception:
@@ -9,7 +9,7 @@
 # secret NAME holds the variable of the same name in capitals.
 #
 # RMQCLUSTER_SIZE in .env decides how many members there are: those after the last one here are made in its likeness.
-# Add services, secrets, configs, networks and volumes of your own as in any Compose file (docs/own-stack.md).
+# Add services, secrets, configs, networks and volumes of your own as in any Compose file (docs/swarm.md#add-a-service).
 version: "3.9"
 
 x-logging: &logging
@@ -209,7 +209,7 @@ volumes:
 configs:
   # Only this hash is required, so that Compose says once where to go.
   rabbitmq_conf:
-    name: ${STACK:-fog}_rabbitmq_conf_${HASH_RABBITMQ_CONF:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md}
+    name: ${STACK:-fog}_rabbitmq_conf_${HASH_RABBITMQ_CONF:?this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/install.md#docker-compose}
     file: ./rabbitmq.conf
   enabled_plugins:
     name: ${STACK:-fog}_enabled_plugins_${HASH_ENABLED_PLUGINS:-}

@@ -1,4 +1,4 @@
-# Three members and Redis on a Swarm, without the rmqcluster command. docs/plain-stack.md has the labels and the secrets.
+# Three members and Redis on a Swarm, without the rmqcluster command. docs/swarm.md#a-plain-stack has the labels and the secrets.
 #   docker stack deploy -c stack.yml mq
 # Change one member per deployment: Swarm restarts all changed services at once, so an edit of x-member is an outage.
 version: "3.9"
@@ -35,19 +35,19 @@ x-member: &member
 services:
   rabbitmq1:
     <<: *member
-    image: ${RABBITMQ1_IMAGE:?see docs/plain-stack.md}
+    image: ${RABBITMQ1_IMAGE:?see docs/swarm.md#a-plain-stack}
     hostname: rabbitmq1
     volumes: ["rabbitmq1:/var/lib/rabbitmq"]
     deploy: {<<: *deploy, placement: {constraints: [node.labels.rabbitmq1 == true]}}
   rabbitmq2:
     <<: *member
-    image: ${RABBITMQ2_IMAGE:?see docs/plain-stack.md}
+    image: ${RABBITMQ2_IMAGE:?see docs/swarm.md#a-plain-stack}
     hostname: rabbitmq2
     volumes: ["rabbitmq2:/var/lib/rabbitmq"]
     deploy: {<<: *deploy, placement: {constraints: [node.labels.rabbitmq2 == true]}}
   rabbitmq3:
     <<: *member
-    image: ${RABBITMQ3_IMAGE:?see docs/plain-stack.md}
+    image: ${RABBITMQ3_IMAGE:?see docs/swarm.md#a-plain-stack}
     hostname: rabbitmq3
     volumes: ["rabbitmq3:/var/lib/rabbitmq"]
     deploy: {<<: *deploy, placement: {constraints: [node.labels.rabbitmq3 == true]}}

@@ -19,7 +19,7 @@ tests:
             exp_annotations:
               summary: rabbit@c LOST
               description: "Its broker is down, frozen or cut off. The cause, and what to type: rmqcluster status"
-              runbook: docs/failure-cases.md#a-host-or-container-is-lost
+              runbook: docs/troubleshooting.md#a-member-is-lost
       - eval_time: 4m
         alertname: RabbitMQOneLossFromNoMajority
         exp_alerts:
@@ -27,7 +27,7 @@ tests:
             exp_annotations:
               summary: One more loss stops all quorum queues
               description: "Restart and update nothing now. Which member is missing, and why: rmqcluster status"
-              runbook: docs/failure-cases.md#a-host-or-container-is-lost
+              runbook: docs/troubleshooting.md#a-member-is-lost
       - {eval_time: 8m, alertname: RabbitMQMemberLost}
       - {eval_time: 8m, alertname: RabbitMQOneLossFromNoMajority}
 
@@ -406,7 +406,7 @@ tests:
             exp_annotations:
               summary: "A queue holds dead letters that it cannot pass on"
               description: "Which queue, why, and the remedy: rmqcluster status"
-              runbook: docs/dead-letters.md#held
+              runbook: docs/messages.md#held
       - {eval_time: 11m, alertname: RabbitMQDeadLettersHeld}
 
   - name: Nothing has ever been checked

@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: "UNAVAILABLE: metadata and quorum queues have no majority"
           description: "Data on the disks is kept. Which hosts to power on: rmqcluster status"
-          runbook: docs/failure-cases.md#the-majority-is-lost-two-of-three
+          runbook: docs/troubleshooting.md#the-majority-is-lost
 
       # DNS discovery drops the target of a dead container, so its `up` is absent rather than 0.
       - alert: RabbitMQAllMembersSilent
@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "No member reports a serving cluster: all are down, or cannot be reached"
           description: "Check the hosts and their network, then: rmqcluster status"
-          runbook: docs/failure-cases.md#power-cut-of-all-members
+          runbook: docs/troubleshooting.md#all-members-were-down
 
       - alert: RabbitMQMemberLost
         expr: max by (node) (rmqcluster_member_running) == 0
@@ -29,7 +29,7 @@ groups:
         annotations:
           summary: "{{ $labels.node }} LOST"
           description: "Its broker is down, frozen or cut off. The cause, and what to type: rmqcluster status"
-          runbook: docs/failure-cases.md#a-host-or-container-is-lost
+          runbook: docs/troubleshooting.md#a-member-is-lost
 
       - alert: RabbitMQDiskFailed
         expr: max by (node, host, path) (rmqcluster_member_disk_state{state=~"hanging|failed"}) == 1
@@ -58,7 +58,7 @@ groups:
         annotations:
           summary: One more loss stops all quorum queues
           description: "Restart and update nothing now. Which member is missing, and why: rmqcluster status"
-          runbook: docs/failure-cases.md#a-host-or-container-is-lost
+          runbook: docs/troubleshooting.md#a-member-is-lost
 
       - alert: RabbitMQPublishersBlocked
         expr: max(rmqcluster_alarms) > 0
@@ -67,7 +67,7 @@ groups:
         annotations:
           summary: "BLOCKED: publishers blocked on ALL nodes; consumers work"
           description: "Start the consumers of the longest queues, or free disk or memory. Restarting brokers frees nothing. Where: rmqcluster status"
-          runbook: docs/failure-cases.md#disk-alarm
+          runbook: docs/troubleshooting.md#publishers-are-blocked
 
       - alert: RabbitMQQueueWithoutLeader
         expr: max(rmqcluster_queues_leaderless) > 0
@@ -76,7 +76,7 @@ groups:
         annotations:
           summary: "{{ $value }} queues leaderless: nobody can use them"
           description: "Which ones, and what they wait for: rmqcluster queues --problems"
-          runbook: docs/failure-cases.md#the-majority-is-lost-two-of-three
+          runbook: docs/troubleshooting.md#the-majority-is-lost
 
       - alert: RabbitMQQueueStuck
         expr: max(rmqcluster_queues_stuck) > 0
@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: "{{ $value }} queues have lacked replicas for a quarter of an hour"
           description: "A member is away, a replica does not start, or a copy has stalled. The cause: rmqcluster status"
-          runbook: docs/failure-cases.md#a-host-or-container-is-lost
+          runbook: docs/troubleshooting.md#a-member-is-lost
 
       # With one member, no queue can have a second copy.
       - alert: RabbitMQQueuesWithOneCopy
@@ -115,7 +115,7 @@ groups:
         annotations:
           summary: "{{ $labels.node }} HELD: client ports CLOSED, nothing was done"
           description: "It waits for you. The reason, and the command: rmqcluster status"
-          runbook: docs/failure-cases.md#a-disk-is-wiped-other-host
+          runbook: docs/troubleshooting.md#a-disk-is-blank-old-or-wrong
 
       - alert: RabbitMQBrokerKeepsCrashing
         expr: max by (instance) (rmqcluster_broker_unexpected_exits) >= 3
@@ -123,7 +123,7 @@ groups:
         annotations:
           summary: "The broker behind {{ $labels.instance }} exited {{ $value }} times in a row"
           description: "It is restarted by itself, without end. RabbitMQ's own reason: rmqcluster history"
-          runbook: docs/failure-cases.md#a-broker-crashes-its-supervisor-lives
+          runbook: docs/troubleshooting.md#a-broker-crashes-or-hangs
 
       - alert: RabbitMQCoordinationLost
         expr: min(rmqcluster_redis_reachable) == 0
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: "COORDINATION LOST: Redis does not answer. Brokers do not need it to serve"
           description: "Bring Redis back; an empty one is fine. Until then no blank node joins, and no label moves. Its address: rmqcluster status"
-          runbook: docs/failure-cases.md#redis-is-down
+          runbook: docs/troubleshooting.md#redis-is-down
 
       - alert: RabbitMQPausedForLong
         expr: max(rmqcluster_paused) == 1
@@ -141,7 +141,7 @@ groups:
         annotations:
           summary: "PAUSED for four hours: no automatic action"
           description: "Nothing is repaired meanwhile. When it is no longer needed: rmqcluster resume"
-          runbook: docs/failure-cases.md#paused
+          runbook: docs/maintenance.md#pause-automatic-actions
 
       - alert: RabbitMQVersionsMixed
         expr: max(rmqcluster_rabbitmq_versions) > 1
@@ -159,7 +159,7 @@ groups:
         annotations:
           summary: "The supervisor at {{ $labels.instance }} does not answer, or its loop is stuck"
           description: "Its broker may run all the same. Compare with what its peers see: rmqcluster status"
-          runbook: docs/failure-cases.md#a-supervisor-cannot-do-its-work
+          runbook: docs/troubleshooting.md#a-broker-crashes-or-hangs
 
       # A member knows the lifetimes of its certificates. For one of an earlier release, the days alone decide.
       - alert: RabbitMQCertificateExpires
@@ -169,7 +169,7 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.node }} expires in {{ $value }} days"
           description: "Then neither clients nor other members can connect to it. Renew it: rmqcluster rotate certificates"
-          runbook: docs/failure-cases.md#a-certificate-expires
+          runbook: docs/monitoring.md#certificates-and-backups
 
       - alert: RabbitMQPublicCertificateExpires
         expr: min(rmqcluster_member_public_certificate_days unless on (node) rmqcluster_member_expiring{kind="public_certificate"} == 0) < 14
@@ -178,7 +178,7 @@ groups:
         annotations:
           summary: "The public certificate expires in {{ $value }} days"
           description: "Then clients that use its names cannot connect. Replace its files, and run: rmqcluster up"
-          runbook: docs/failure-cases.md#a-certificate-expires
+          runbook: docs/monitoring.md#certificates-and-backups
 
       - alert: RabbitMQCAExpires
         expr: min(rmqcluster_member_ca_days unless on (node) rmqcluster_member_expiring{kind="ca"} == 0) < 30
@@ -187,7 +187,7 @@ groups:
         annotations:
           summary: "The CA of the members expires in {{ $value }} days"
           description: "Then no certificate that it has issued is valid. Clients need the new CA first."
-          runbook: docs/failure-cases.md#a-certificate-expires
+          runbook: docs/monitoring.md#certificates-and-backups
 
       # A stack counts as one with tasks if a scheduler was discovered in the last week.
       - alert: RabbitMQNoScheduler
@@ -197,7 +197,7 @@ groups:
         annotations:
           summary: "No scheduler leads: no task is started"
           description: "The schedulers are down, or cannot reach PostgreSQL or the brokers. See: rmqcluster status"
-          runbook: docs/failure-cases.md#tasks-wait-for-workers
+          runbook: docs/troubleshooting.md#tasks-do-not-start
 
       - alert: RabbitMQTasksStuck
         expr: max(rmqcluster_tasks_oldest_seconds) > 900
@@ -206,7 +206,7 @@ groups:
         annotations:
           summary: "A task has waited {{ $value | humanizeDuration }} for a worker"
           description: "Who is there: rmqcluster task workers\nWhich tasks wait: rmqcluster task list --state waiting\nWhat one waits for: rmqcluster task explain ID"
-          runbook: docs/failure-cases.md#tasks-wait-for-workers
+          runbook: docs/troubleshooting.md#tasks-do-not-start
 
       - alert: RabbitMQTaskDatabaseLost
         expr: max(rmqcluster_tasks_database_lost) == 1
@@ -304,7 +304,7 @@ groups:
         annotations:
           summary: "A queue holds dead letters that it cannot pass on"
           description: "Which queue, why, and the remedy: rmqcluster status"
-          runbook: docs/dead-letters.md#held
+          runbook: docs/messages.md#held
 
       # No kind is checked, or one that was checked in the last day no longer is. Older brokers never allow them all.
       - alert: RabbitMQWarningsUnchecked

@@ -70,6 +70,6 @@ def send_test(settings: Settings) -> dict[str, str]:
     if not failures:
         raise ConfigurationError(
             f"nothing was sent: neither {NOTIFY_URL.name} nor {HEARTBEAT_URL.name} is set. Give one to the members "
-            "and roll that out, as docs/notifications.md shows; on plain hosts, run this with a member's settings"
+            "and roll that out, as docs/monitoring.md shows; on plain hosts, run this with a member's settings"
         )
     return failures

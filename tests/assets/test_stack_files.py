@@ -8,7 +8,7 @@ from rmqcluster.deploy.swarm.project import proxy_wiring, wiring, worker_wiring
 from rmqcluster.deploy.swarm.project.unused_settings import OF_COMMANDS
 
 # Without a dash, which some versions of `docker stack deploy` take for the start of a default.
-WHERE_TO_GO = "this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/compose.md"
+WHERE_TO_GO = "this file is for rmqcluster up. For Compose use compose.dev.yml, see docs/install.md#docker-compose"
 TOP = Path(__file__).parents[2]
 
 

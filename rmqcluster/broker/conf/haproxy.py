@@ -32,7 +32,7 @@ IS_TLS = {TlsMode.OFF: (False,), TlsMode.BOTH: (False, True), TlsMode.ONLY: (Tru
 DOCKER_NAME_SERVER = "127.0.0.11"
 
 _HEADING = """\
-# HAProxy in front of the members. `rmqcluster haproxy` prints this for your cluster; docs/proxy.md explains it.
+# HAProxy in front of the members. `rmqcluster haproxy` prints this for your cluster; docs/connect.md explains it.
 """
 # A reload is recognised by two variables. systemd sets MAINPID for the configuration check with which a reload
 # begins, and HAProxy's master process sets the other when it executes itself again.

@@ -120,7 +120,7 @@ def init(
     if production and single_host:
         say(
             "warning: with --single-host, all members and all copies of a message are lost with that one host. For "
-            "production, use three hosts, and remove SINGLE_HOST from .env before the first up (docs/three-hosts.md)",
+            "production, use three hosts, and remove SINGLE_HOST from .env before the first up (docs/swarm.md)",
             err=True,
         )
 

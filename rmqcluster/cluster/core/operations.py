@@ -1,6 +1,6 @@
 """Operations, the disruptive actions of which the cluster allows one at a time, and the table of their kinds.
 
-An operation's *subject* is the member that it concerns. `docs/adding-an-operation.md` lists what else a new kind needs.
+An operation's *subject* is the member that it concerns. `docs/architecture.md` lists what else a new kind needs.
 """
 
 from dataclasses import dataclass

@@ -164,7 +164,7 @@ def known_alternative(version: str | None) -> str:
     known = _name(NEWEST)
     return (
         f"a cluster cannot go back to RabbitMQ {known} later. To begin with {known}, set RABBITMQ_SERIES={known} for a "
-        "stack, or install and hold its package on plain hosts: see docs/rabbitmq-versions.md#install-a-known-series"
+        "stack, or install and hold its package on plain hosts: see docs/versions.md#install-a-known-series"
     )
 
 

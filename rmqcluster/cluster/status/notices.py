@@ -62,7 +62,11 @@ def _pending_restarts(picture: Picture) -> Iterator[Note]:
     installed = {member.node: member.pending_version for member in announcements if member.pending_version}
     if installed:
         reason = shown(f"WARN RESTART PENDING: another RabbitMQ was installed ({by_node(installed)})")
-        advice = "" if picture.change else f"restart {names(sorted(installed), ', then ')}: see docs/patch-hosts.md"
+        advice = (
+            ""
+            if picture.change
+            else f"restart {names(sorted(installed), ', then ')}: see docs/hosts.md#patch-the-hosts"
+        )
         yield Note(reason, do=advice, harmless=True, essential=True, is_warning=True)
 
 

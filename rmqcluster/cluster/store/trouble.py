@@ -17,7 +17,7 @@ REASON_LIMIT = 200
 CREDENTIALS_FIX = "check REDIS_USER and REDIS_PASS (or the login in REDIS_URL) against the server's users"
 CLUSTER_MODE_FIX = "use a Redis with `cluster-enabled no`; for failover, use Sentinel"
 _UNKNOWN_COMMAND_FIX = (
-    "remove its rename-command for those in docs/redis.md. If this is a Sentinel's port, "
+    "remove its rename-command for those in docs/settings.md#which-redis-works. If this is a Sentinel's port, "
     "set REDIS_URL=redis+sentinel://HOST:PORT/SERVICE"
 )
 _OF_CLUSTER_MODE = (redis.exceptions.AskError, redis.exceptions.ClusterDownError)  # MovedError is an AskError
@@ -37,7 +37,7 @@ _REPLIES = (
     (("DB index is out of range",), True,
      "has no such database", "correct the number at the end of REDIS_URL, or raise Redis' setting `databases`"),
     (("NOPERM", "can't access at least one", "no permissions", "can't run this command", "ACL failure"), True,
-     "denies a command or key", "grant the commands and keys that docs/redis.md lists"),
+     "denies a command or key", "grant the commands and keys that docs/settings.md#which-redis-works lists"),
     (("NOAUTH", "WRONGPASS", "invalid password", "DENIED"), True, "refuses the login", CREDENTIALS_FIX),
     (("READONLY", "read only replica"), False,
      "is a read-only replica", "wait for the failover, or point REDIS_HOST at the master"),

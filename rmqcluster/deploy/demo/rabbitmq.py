@@ -64,7 +64,7 @@ def warnings(version: str | None, size: int) -> list[str]:
     if size > 1 and version and versions.may_confirm_early(version):
         lines.append(
             f"RabbitMQ {version} can lose a confirmed message if a second fault follows a change of leader. "
-            f"{versions.RECOMMENDED} fixes that: see docs/rabbitmq-versions.md#which-rabbitmq-to-run"
+            f"{versions.RECOMMENDED} fixes that: see docs/versions.md#which-rabbitmq-to-run"
         )
     return list(filter(None, lines))
 

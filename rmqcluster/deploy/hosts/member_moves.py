@@ -111,7 +111,7 @@ class SshMoves:
                 facts = fleet.facts[fleet.holder(member)]
                 if facts.data.role is not Role.UNMARKED and (listed is None or facts.node in listed):
                     yield fleet.failures[destination]
-                    yield f"{member}: its data may be there. If that host is gone for good, see docs/move.md"
+                    yield f"{member}: its data may be there. If that host is gone for good, see docs/scale.md"
 
     def copy_ahead(self, member: str, say: Say) -> None:
         """Copy the data of a member that serves. Raises CommandFailed."""

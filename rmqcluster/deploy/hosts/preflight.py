@@ -46,7 +46,7 @@ def host_refusals(fleet: HostFleet, wanted: WantedHosts) -> Iterator[str]:
 def _foreign_broker(facts: HostFacts) -> Iterator[str]:
     data_directory = facts.reader.value(table.MNESIA_BASE)
     advice = (
-        f"To keep its cluster, install rmqcluster by hand and use `{ADOPT}` (docs/adopt.md). If it is only what the "
+        f"To keep its cluster, install rmqcluster by hand and use `{ADOPT}` (docs/migrate.md). If it is only what the "
         f"package has started, type there:  systemctl mask --now rabbitmq-server  and move {data_directory} away"
     )
     if not facts.package_broker.is_stopped:

@@ -65,7 +65,7 @@ def refusals(copies: Mapping[str, DataCopy], target: str) -> Iterator[str]:
         what = "an old copy" if arrival.role is Role.LEFT else "an unfinished copy"
         yield (
             f"{target} has only {what} of its data. Bring back the other host of the move. "
-            "If that is gone for good, see docs/move.md"
+            "If that is gone for good, see docs/scale.md#move-a-member-to-another-host"
         )
     if source in (None, target):
         return

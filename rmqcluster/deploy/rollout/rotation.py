@@ -82,7 +82,7 @@ def refusals(o: Observed) -> tuple[str, ...]:
     names = [credential.name for credential in deployment.credentials if credential.early]  # those that members use
     if names and any(seat.together for seat in deployment.seats):
         fix = (
-            "Make one change at a time: put the old value back for now. If you no longer have it, see docs/lost-env.md"
+            "Make one change at a time: put the old value back for now. If you no longer have it, see docs/dead-host.md"
         )
         return (f"{' and '.join(names)} cannot change while all members restart together. {fix}",)
     return blocked(o) if set(names) - set(deployment.intent.rotating) else ()

@@ -1,7 +1,7 @@
 """The Prometheus metrics of a supervisor, or of `rmqcluster monitor`.
 
 Most are listed in tables, whose rows hold a name, a help text and a function that computes the value. `metrics_text`
-renders them, and `docs/metrics.md` is generated from them. A function returns None if the value is unknown. The metric
+renders them, and `docs/http.md` is generated from them. A function returns None if the value is unknown. The metric
 then has no sample, and is never reported as 0.
 """
 

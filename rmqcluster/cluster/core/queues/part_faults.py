@@ -21,7 +21,7 @@ ADMITTING_CLIENTS = (PartKind.VHOST, PartKind.LISTENER)  # while one of these is
 CRASHING = "a replica keeps crashing"
 DIVERGED = "a replica may have the log of a deleted queue"
 _SETTLE_DIVERGED = (
-    'start the queue\'s other members; if they are lost, see "A replica of a deleted queue returns" in docs/repairs.md'
+    'start the queue\'s other members; if they are lost, see "A replica of a deleted queue returns" in docs/disks.md'
 )
 # Halts the Erlang VM after half a second, so that the answer gets out first. It does not flush, because that
 # could wait for the very file that hangs.

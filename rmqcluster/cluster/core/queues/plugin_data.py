@@ -14,7 +14,7 @@ from rmqcluster.cluster.core.remarks import QueueNote
 
 NAMED_MAX = 4  # how many tables a message names
 ANNOUNCED_MAX = 28  # how many tables are announced: four on each of seven members
-MANUAL = "docs/plugin-data.md"
+MANUAL = "docs/versions.md#plugins-that-keep-data"
 # The advice for emptying a plugin's table. It has nothing to do with draining a member.
 DRAIN = "stop the publishers that use the plugin, and wait until it has delivered what it holds"
 

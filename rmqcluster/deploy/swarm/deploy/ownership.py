@@ -36,7 +36,7 @@ def require(engine: Engine, project: Project, dotenv: Path) -> None:
         raise ConfigurationError(
             f"stack {project.stack} was deployed from another directory: it has other secrets than {dotenv}. "
             f"Nothing was done. {reclaim.BESIDE_IT} To act on that stack, go to its directory. If that is lost, see "
-            "docs/lost-env.md"
+            "docs/dead-host.md#a-lost-env"
         )
 
 

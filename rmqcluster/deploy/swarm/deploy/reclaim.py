@@ -32,7 +32,7 @@ from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.errors import CommandFailed, ConfigurationError
 
-BESIDE_IT = "For a second cluster, give STACK and NETWORK other names in this .env (docs/own-stack.md)."
+BESIDE_IT = "For a second cluster, give STACK and NETWORK other names in this .env (docs/swarm.md#choose-the-parts)."
 # This needs no old password, because PostgreSQL trusts its own Unix socket. Its container has the new one as a
 # secret.
 _SET_PASSWORD = (
@@ -118,8 +118,9 @@ def mismatch(stack: str, cookie: Secret, volumes: Iterable[MemberVolume]) -> str
         return None
     return (
         f"{COOKIE} in .env is not the cookie of {', '.join(places)}. {BESIDE_IT} Otherwise put back the .env that this "
-        f"data was deployed with. If it is lost and the data is yours, enter your settings again (docs/lost-env.md), "
-        f"and keep all data with:  {RECLAIM}  To delete the data instead:  {clean_by_name(stack)}"
+        f"data was deployed with. If it is lost and the data is yours, enter your settings again "
+        f"(docs/dead-host.md#a-lost-env), and keep all data with:  {RECLAIM}  "
+        f"To delete the data instead:  {clean_by_name(stack)}"
     )
 
 
