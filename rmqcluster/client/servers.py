@@ -212,10 +212,6 @@ class Servers:
             tls=self._tls,
         )
 
-    def but(self, servers: Iterable[Server]) -> "Servers":
-        """Do the same as `with_servers`. Despite this older name, `servers` are the ones to use, not to leave out."""
-        return self.with_servers(servers)
-
     def with_heartbeat(self, seconds: int) -> "Servers":
         """Return a copy with this heartbeat timeout for all servers, whatever the settings and addresses say."""
         return self.with_servers(replace(server, heartbeat_seconds=seconds) for server in self.listed)

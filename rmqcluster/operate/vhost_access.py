@@ -43,7 +43,7 @@ class VhostAccess:
 
         The others are only marked as failed, which lasts a second, so connect at once.
         """
-        servers = self.servers.but(self.servers.listed)
+        servers = self.servers.with_servers(self.servers.listed)
         if node in self.nodes and len(self.nodes) == len(servers.listed):
             for name, server in zip(self.nodes, servers.listed, strict=True):
                 if name != node:
@@ -65,7 +65,9 @@ def vhost_access(session: Session, vhost: str) -> Iterator[VhostAccess]:
     password = Secret(secrets.token_urlsafe(32))
     account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": TAGS}
     members = member_servers(session)
-    servers = members.but(replace(server, user=user, password=password.value, vhost=vhost) for server in members.listed)
+    servers = members.with_servers(
+        replace(server, user=user, password=password.value, vhost=vhost) for server in members.listed
+    )
     access = VhostAccess(user, servers, replace(admin, user=user, password=password), admin, tuple(session.brokers))
     try:
         with explained(admin.address, "RabbitMQ refused an account for this command"):

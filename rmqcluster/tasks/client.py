@@ -17,10 +17,8 @@ from rmqcluster.tasks import calls, explanation, transactions, waiting
 from rmqcluster.tasks.application.app_env import CONNECT_LATER
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.deploys import ProjectPlan
-from rmqcluster.tasks.errors import StillRunning as StillRunning
 from rmqcluster.tasks.errors import TaskFailed
-from rmqcluster.tasks.outcomes import TaskId, result_of
-from rmqcluster.tasks.outcomes import TaskOutcome as TaskOutcome
+from rmqcluster.tasks.outcomes import TaskId, TaskOutcome, result_of
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
 from rmqcluster.tasks.storage import catalog, deletion, origin, projects, records, roles, selection
 from rmqcluster.tasks.storage.compatibility import query

@@ -60,7 +60,7 @@ class Task:
     failures: int = 0  # failed attempts that have used up a try
     postponed: int = 0  # how often it was postponed, at its own wish or because a worker could not start it
     preempted: int = 0  # how often it was stopped to make room for a task of high priority
-    needs: Abilities | None = None  # None if any worker of its tier can run it, even one of an earlier release
+    needs: Abilities | None = None  # None if any worker of its tier can run it
     addressee: str = ""  # the id of the worker that it is offered to directly, if any; not stored in the database
     is_reserved: bool = False  # a worker has taken it in advance, and has not yet announced a free slot for it
     concurrency: int = 1  # how many tasks of its definition may share a slot; fewer after each separation

@@ -25,7 +25,8 @@ from rmqcluster.tasks.protocol.values import type_name
 from rmqcluster.tasks.scheduling.rules import POSTPONED_MAX
 from rmqcluster.tasks.storage.records import digits_of
 from rmqcluster.tasks.storage.steps import Steps, drive
-from rmqcluster.tasks.storage.submit import Submission, TaskBatch, batch_of, check_same_task
+from rmqcluster.tasks.storage.submission import Submission
+from rmqcluster.tasks.storage.submit import TaskBatch, batch_of, check_same_task
 
 
 @dataclass(slots=True)

@@ -2,7 +2,7 @@
 
 When a process with several async tasks crashes, nobody knows which task is at fault. So they run again in smaller and
 smaller groups, unless their definition has `retries = 0`. The number of these *separations* is counted from the task's
-history, so it survives a change of leader, a restore, and schedulers of earlier releases.
+history, so it survives a change of leader and a restore.
 """
 
 SEPARATION_RULE = 52  # a row of `scheduling.rules`; it is stored in the history, so never change it

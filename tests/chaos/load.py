@@ -13,7 +13,7 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS
+from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS
 from tests.chaos.account import ONCE, SHARED, Account, draw_up, wrong_results
 
 SHORT_SECONDS, LONG_SECONDS = (0.0, 6.0), (LEASE_SECONDS + 3, LEASE_SECONDS + 10)

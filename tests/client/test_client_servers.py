@@ -193,7 +193,7 @@ def test_timeouts_come_from_the_address_or_the_environment() -> None:
         "RMQCLUSTER_SILENCE_SECONDS": "7",
     }
     servers = configured(environment, None)
-    found = [servers.but([one]).timeouts(one) for one in servers.listed]
+    found = [servers.with_servers([one]).timeouts(one) for one in servers.listed]
     assert found == [ConnectionTimeouts(7, 30, 20, 7, 7), ConnectionTimeouts(7, 60, 4.5, 4.5, 7)]
     brief = servers.with_heartbeat(2)
     assert [brief.timeouts(one).heartbeat_seconds for one in brief.listed] == [2, 2]

@@ -9,7 +9,7 @@ import pytest
 from rmqcluster.deploy.demo import app, proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.losses import FREE_LOSS_RULE, FREE_LOSSES_MAX
-from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS
+from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS
 from tests.integration.workers_rig import client, of_earlier_release  # noqa: F401
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import wait_until

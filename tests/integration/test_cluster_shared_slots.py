@@ -9,7 +9,6 @@ from rmqcluster.deploy.demo import app, tasks
 from rmqcluster.tasks.separation import SEPARATION_RULE
 from tests.integration.workers_rig import (
     client,  # noqa: F401 - a fixture
-    of_earlier_release,
     restart,
 )
 from tests.support.clusters.cluster import Cluster
@@ -70,17 +69,3 @@ def test_a_task_without_retries_starts_once(client):
     ids, [culprit] = submit(client, "no_retry", "crash")
     assert {culprit} < set(failed(client, ids))
     assert not any(line["rule"] == SEPARATION_RULE for task in ids for line in client.look(task)["history"])
-
-
-def test_tasks_of_a_killed_process_are_separated_on_earlier_workers(deployed, client):
-    with of_earlier_release(deployed, *tasks.WORKERS):
-        ids, culprits = submit(client, "one_retry", "grow")
-        assert failed(client, ids) == culprits
-
-
-def test_an_earlier_scheduler_charges_each_task_a_retry(deployed, client):
-    with of_earlier_release(deployed, "scheduler"):
-        ids, [culprit] = submit(client, "one_retry", "crash")
-        assert culprit in failed(client, ids)
-        assert retries_used(client, ids) > 2
-        assert failed(client, submit(client, "one_retry")[0]) == []

@@ -67,7 +67,7 @@ def delete(channel):
 @pytest.mark.proves("C2")
 def test_default_clients_work_while_a_member_is_away(members, tmp_path):
     servers = members.servers(user="app1", secret="application", vhost="app1")
-    beside = servers.but(servers.listed[1:2])
+    beside = servers.with_servers(servers.listed[1:2])
     policy = ("--vhost", "app1", "local")
     members.ctl(2, "set_policy", *policy, "^celery$", '{"queue-leader-locator": "client-local"}')
     through_any(beside, lambda channel: channel.queue_declare("celery", durable=True), "not declared")
@@ -119,7 +119,7 @@ def test_a_broker_with_the_removal_off_keeps_its_queues_and_its_guards(members):
         "[process_info(Pid, current_function) || Pid <- processes()])"
     )
     wait_until(lambda: evaluate(members, 1, is_guarded) == "true", PATIENCE_SECONDS, "its Raft systems are watched")
-    through_any(members.servers().but(members.servers().listed[:1]), declare, "not declared")
+    through_any(members.servers().with_servers(members.servers().listed[:1]), declare, "not declared")
     members.kill(1)
 
     never(lambda: "transient" not in names(members), 10, "its queue was removed")

@@ -15,7 +15,7 @@ QUEUE = "app1.closing"
 def test_a_message_that_was_on_offer_returns_once(formed: Cluster) -> None:
     formed.heal()
     servers = formed.servers()
-    with formed.channel(1) as channel, Federation(servers.but(servers.listed[:1])) as federation:
+    with formed.channel(1) as channel, Federation(servers.with_servers(servers.listed[:1])) as federation:
         channel.queue_declare(QUEUE, durable=True, arguments={"x-queue-type": "quorum"})
         for body in (b"in work", b"on offer"):
             channel.basic_publish("", QUEUE, body)

@@ -1,4 +1,4 @@
-"""A client of a cluster's tasks, and restarts of its services with this or an earlier release."""
+"""A client of a cluster's tasks, and restarts of its services with this or the previous release."""
 
 from contextlib import contextmanager
 
@@ -7,9 +7,7 @@ import pytest
 import rmqcluster
 from rmqcluster.deploy.demo import proc, tasks
 from rmqcluster.tasks import Tasks
-from tests.support.releases import checked_out
-
-BEFORE_SEPARATION = "a4d8dd7a"
+from tests.support.releases import PREVIOUS, checked_out
 
 
 @pytest.fixture
@@ -25,7 +23,7 @@ def restart(cluster, *names):
 
 @contextmanager
 def of_earlier_release(cluster, *names):
-    with checked_out(BEFORE_SEPARATION) as release:
+    with checked_out(PREVIOUS) as release:
         with pytest.MonkeyPatch.context() as patch:  # the demo starts the package that it finds there
             patch.setattr(rmqcluster, "__file__", str(release / "rmqcluster/__init__.py"))
             restart(cluster, *names)

@@ -13,7 +13,8 @@ from rmqcluster.deploy.demo import proc, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.protocol.messages import PREEMPTED
-from rmqcluster.tasks.scheduling.leader import CLAIM_SECONDS, LEASE_SECONDS
+from rmqcluster.tasks.scheduling.leader import CLAIM_SECONDS
+from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS
 from rmqcluster.tasks.worker.worker import DISK_FULL
 from tests.chaos.tasks import Trial
 from tests.support.clusters.cluster import Cluster, drain

@@ -90,7 +90,7 @@ def strike(cluster, site, variables, tmp_path):
             servers = cluster.servers(user="app1", secret="application")
             by_node = dict(zip(scene.nodes, servers.listed, strict=True))
             members = [replace(by_node[name], vhost=VHOST) for name in (node, *scene.others(node))]
-            through_any(servers.but(members[:1]), declare_here, "the queues were not declared")
+            through_any(servers.with_servers(members[:1]), declare_here, "the queues were not declared")
             with ExitStack() as ends:
                 proxy = ends.enter_context(proxy_of(cluster, {"mqtt": 1883, "stomp": 61613})) if is_proxied else None
                 with proxy.only(scene.nodes.index(node) + 1) if proxy else nullcontext():

@@ -15,18 +15,15 @@ from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.losses import FIRST_LOSS_RULE, FREE_LOSS_RULE, FREE_LOSSES_MAX
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.protocol.messages import (
-    IDEMPOTENT,
-    RESERVED_OFFERS,
     VALUES,
     BarrierMarker,
     Offer,
     Release,
     Result,
-    TaskClaim,
     Ticket,
-    WorkerReport,
 )
-from rmqcluster.tasks.scheduling.leader import LEASE_SECONDS, Leader
+from rmqcluster.tasks.scheduling.leader import Leader
+from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS
 from rmqcluster.tasks.scheduling.rounds import Change, Dispatch, Heard, Reply, RowsLocked
 from rmqcluster.tasks.scheduling.rules import Cancelled, TimeOver, Undelivered
 from rmqcluster.tasks.separation import SEPARATION_RULE, concurrency_after
@@ -87,9 +84,6 @@ class World:
         self.closed: list[str] = []  # addresses of killed workers, until a leader hears of them
         self.carried: set[Ticket] = set()  # their offers brought a reservation
         self.most_unconfirmed = 0  # idempotent tasks of one worker
-        self.has_old_scheduler = seed % 4 == 3
-        self.reserving: set[Ticket] = set()  # claimed without a free slot
-        self.excused: set[str] = set()  # workers whose claims without a slot an old scheduler has taken for starts
         self.in_doubt: dict[str, list[tuple[float, int]]] = {}  # by worker: time and concurrency of unknown outcomes
         self.random, self.now = random.Random(seed), 0.0
         self._events: list[tuple[float, int, Callable[[], None]]] = []
@@ -104,7 +98,7 @@ class World:
             seconds = BUSY_SECONDS[0] if is_busy else self.random.uniform(0, FAULTS_SECONDS / 2)
             self.at(seconds, lambda number=number: self._submit(f"task{number}"))
         self.workers = [SimWorker(self, f"worker{number}") for number in range(workers)]
-        self.schedulers = [SimScheduler(self, "first", False), SimScheduler(self, "second", self.has_old_scheduler)]
+        self.schedulers = [SimScheduler(self, "first"), SimScheduler(self, "second")]
         for _ in range(self.random.randint(0, 12)):
             self.at(self.random.uniform(*BUSY_SECONDS if is_busy else (1, FAULTS_SECONDS)), self._strike)
 
@@ -172,8 +166,8 @@ class World:
 class SimStore:
     """`TaskStore` for one scheduler."""
 
-    def __init__(self, world: World, name: str, is_old: bool) -> None:
-        self._world, self._name, self._is_old = world, name, is_old
+    def __init__(self, world: World, name: str) -> None:
+        self._world, self._name = world, name
 
     def _reach(self) -> None:
         if self._world.now < self._world.down_until:
@@ -193,15 +187,12 @@ class SimStore:
         separations = self._world.rows[task.id].separations
         concurrency = concurrency_after(separations, self._world.definitions[task.name].concurrency)
         losses, is_idempotent = self._world.rows[task.id].losses, self._world.definitions[task.name].idempotent
-        task = replace(
-            task, losses=losses, is_idempotent=is_idempotent and losses < FREE_LOSSES_MAX and not self._is_old
-        )
-        return replace(task, concurrency=1 if self._is_old else concurrency, separations=separations)
+        task = replace(task, losses=losses, is_idempotent=is_idempotent and losses < FREE_LOSSES_MAX)
+        return replace(task, concurrency=concurrency, separations=separations)
 
     def offered(self) -> Sequence[Task]:
         self._reach()
-        offered = [self._read(row.task) for row in self._world.rows.values() if row.task.is_offered]
-        return [replace(task, is_reserved=False) for task in offered] if self._is_old else offered
+        return [self._read(row.task) for row in self._world.rows.values() if row.task.is_offered]
 
     def endings(self) -> Sequence[tuple[Task, Cancelled | TimeOver]]:
         self._reach()
@@ -228,8 +219,6 @@ class SimStore:
         locked = frozenset(
             one.task.id for one in changes if self._world.rows[one.task.id].locked_until > self._world.now
         )
-        if locked and self._is_old:
-            raise StoreUnavailable("a lock was not free")
         for change in [one for one in changes if one.task.id not in locked]:
             row = self._world.rows[change.task.id]
             self._check_loss(change, row)
@@ -259,40 +248,24 @@ class SimStore:
 
     def _check_blame(self, change: Change) -> None:
         is_charged = change.result and change.result.error == CRASHED and change.verdict.counts
-        if is_charged and change.task.retries and not self._is_old and not self._world.is_culprit(change.task.id):
+        if is_charged and change.task.retries and not self._world.is_culprit(change.task.id):
             raise Broken(f"{change.task.id} has used up a retry for another task's crash")
 
     def _check_loss(self, change: Change, row: Row) -> None:
         world, worker = self._world, change.task.worker
-        if self._is_old and change.task.ticket in world.reserving:
-            world.excused.add(worker)
-        if change.verdict.rule == 55 and change.task.ticket in row.started and not world.has_old_scheduler:
+        if change.verdict.rule == 55 and change.task.ticket in row.started:
             raise Broken(f"{change.task.ticket} has started, and is taken for one that has not")
         was_locked = world.now - row.locked_until < 1  # then this was decided earlier
-        if "outcome is unknown" in change.verdict.reason and worker not in world.excused and not was_locked:
+        if "outcome is unknown" in change.verdict.reason and not was_locked:
             times = world.in_doubt.setdefault(worker, [])
             times.append((world.now, world.definitions[row.task.name].concurrency))
             if sum(Fraction(1, seats) for at, seats in times if world.now - at < LEASE_SECONDS) > SLOTS:
                 raise Broken(f"the loss of {worker} leaves more tasks in doubt than it has slots")
 
 
-class OldLeader(Leader):
-    """As in releases up to 0.5.0: it knows no reservations, and grants every claim."""
-
-    def _has_free_slot(self, *_: object) -> bool:
-        return True
-
-    def _hear(self, one: Heard, now: float) -> bool:
-        later = {TaskClaim: {"reserves": False}, WorkerReport: {"reserved": ()}, Result: {"announces": ()}}
-        unknown = later.get(type(one.message), {})
-        if isinstance(one.message, WorkerReport):
-            unknown["abilities"] = tuple(set(one.message.abilities) - {RESERVED_OFFERS, IDEMPOTENT})
-        return super()._hear(replace(one, message=replace(one.message, **unknown)), now)
-
-
 class SimScheduler:
-    def __init__(self, world: World, name: str, is_old: bool) -> None:
-        self._world, self._store, self._name, self._is_old = world, SimStore(world, name, is_old), name, is_old
+    def __init__(self, world: World, name: str) -> None:
+        self._world, self._store, self._name = world, SimStore(world, name), name
         self.leader: Leader | None = None
         self.paused_until = 0.0
         self._skew = world.random.uniform(-600, 600)  # of its clock against those of the database and the workers
@@ -307,8 +280,7 @@ class SimScheduler:
             if self.leader is None:
                 if not self._store.lead():
                     return
-                kind = OldLeader if self._is_old else Leader
-                self.leader = kind(self._store, "scheduler", now, lambda: f"{world.random.getrandbits(64):x}")
+                self.leader = Leader(self._store, "scheduler", now, lambda: f"{world.random.getrandbits(64):x}")
             heard, undelivered = list(world.inbox), world.undelivered
             world.undelivered = []  # a scheduler hears of its own offers alone
             while world.closed:
@@ -329,11 +301,11 @@ class SimScheduler:
             elif isinstance(act, Reply | Dispatch) and world.random.random() < 0.97:
                 worker = next((one for one in world.workers if one.address == act.to), None)
                 if worker is not None:
-                    world.soon(lambda act=act, worker=worker: worker.hear(act, self._is_old))
+                    world.soon(lambda act=act, worker=worker: worker.hear(act))
 
     def _offer(self, task: Task) -> None:
         """Whether an unconfirmed one arrives is unknown."""
-        world, offer = self._world, offer_of(task, self._is_old)
+        world, offer = self._world, offer_of(task)
         is_unconfirmed = world.random.random() < 0.05
         if is_unconfirmed:
             world.undelivered.append(Undelivered(offer.ticket, "not confirmed"))

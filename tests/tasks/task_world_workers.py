@@ -58,7 +58,7 @@ WITH_IDEMPOTENT = DEFINITIONS | {
 }
 ALL_DEFINITIONS = WITH_SHARING | WITH_CULPRITS | WITH_IDEMPOTENT
 CRASHED = "ended by SIGABRT"
-OLD_WORKER = "worker0"  # of a release without functions and reservations
+GREEDY_WORKER = "worker0"  # it has no functions, reserves nothing, and claims beyond its slots
 LATEST_WORKER = "worker1"  # the only one that takes reservations with its offers
 VALUES_WORKER = "worker2"  # the only one that reads extended values
 
@@ -67,8 +67,8 @@ class Broken(AssertionError):
     """A promise was broken."""
 
 
-class OldAssignments(Assignments):
-    """As in releases up to 0.5.0: it claims beyond its slots, and starts whatever is granted."""
+class GreedyAssignments(Assignments):
+    """It claims beyond its slots, and starts whatever is granted."""
 
     reserved = ()
 
@@ -95,9 +95,8 @@ def words_of(task: Task) -> frozenset[str]:
     return task.needs.words if task.needs else frozenset()
 
 
-def offer_of(task: Task, is_scheduler_old: bool, reserved_at=None) -> Offer:
+def offer_of(task: Task, reserved_at=None) -> Offer:
     function = ALL_DEFINITIONS[task.name].function
-    may_reserve = task.has_retries and not is_scheduler_old
     return Offer(
         task.ticket,
         task.name,
@@ -106,7 +105,7 @@ def offer_of(task: Task, is_scheduler_old: bool, reserved_at=None) -> Offer:
         Limits(),
         b"",
         function,
-        may_reserve=may_reserve,
+        may_reserve=task.has_retries,
         concurrency=task.concurrency,
         reserved_at=reserved_at,
         is_idempotent=task.is_idempotent,
@@ -136,7 +135,7 @@ class SimWorker:
         self._unreported: set[Ticket] = set()  # started, and the broker has no word of their end
         self._passing: set[Ticket] = set()  # the same, of idempotent tasks
         self._cut_until = self._report_at = 0.0
-        self._assignments = (OldAssignments if self._account == OLD_WORKER else Assignments)(self.address, SLOTS)
+        self._assignments = (GreedyAssignments if self._account == GREEDY_WORKER else Assignments)(self.address, SLOTS)
 
     def suffer(self, fault: str, seconds: float) -> None:
         if fault == "kill":
@@ -183,11 +182,11 @@ class SimWorker:
             self._do(self._assignments.offered(offer, world.now))
         self._do(self._assignments.tick(world.now))
         if world.now >= max(self._report_at, self._cut_until):
-            if self._account != OLD_WORKER:
+            if self._account != GREEDY_WORKER:
                 self._publish()
             self._report_at = world.now + 2
             tickets = self._assignments.granted, self._assignments.claimed
-            able = () if self._account == OLD_WORKER or self._is_draining else ("scheduler", ("jobs:f",))
+            able = () if self._account == GREEDY_WORKER or self._is_draining else ("scheduler", ("jobs:f",))
             what = self.address, self._account, "small", SLOTS, *tickets, world.now, "", *able
             words = (CONCURRENCY, VALUES) if self._account == VALUES_WORKER else (CONCURRENCY,)
             words += (RESERVED_OFFERS, IDEMPOTENT) if self._account == LATEST_WORKER else ()
@@ -199,13 +198,12 @@ class SimWorker:
     def _say(self, message: TaskMessage) -> None:
         self._world.inbox.append(Heard(message, self._account, self.address))
 
-    def hear(self, reply: Reply | Dispatch, is_scheduler_old: bool) -> None:
+    def hear(self, reply: Reply | Dispatch) -> None:
         if self._world.now < self._cut_until:
             return
         if reply.to == self.address and isinstance(reply, Dispatch):
-            offer = offer_of(reply.task, is_scheduler_old, reply.reserved_at)
+            offer = offer_of(reply.task, reply.reserved_at)
             if offer.reserved_at is not None:  # the scheduler's publisher may send it again
-                self._world.reserving.add(offer.ticket)
                 self._world.carried.add(offer.ticket)
                 seconds = self._world.random.choice((0.1, 3, 20))
                 self._later(lambda: self._do(self._assignments.offered(offer, self._world.now)), seconds)
@@ -218,8 +216,6 @@ class SimWorker:
             if isinstance(act, Send):
                 self._unsent.append(act.message)
                 self._later(self._publish)
-                if isinstance(act.message, TaskClaim) and (act.message.reserves or self._account == OLD_WORKER):
-                    self._world.reserving.add(act.message.ticket)
             elif isinstance(act, Settle):
                 self._unsettled.pop(act.ticket, None)
             elif isinstance(act, Start):
@@ -243,7 +239,7 @@ class SimWorker:
         row = self._world.rows[offer.ticket.task]
         if row.task.attempt != offer.ticket.attempt:
             raise Broken(f"attempt {offer.ticket} begins after it was given up")
-        if offer.function and self._account == OLD_WORKER:
+        if offer.function and self._account == GREEDY_WORKER:
             raise Broken(f"{offer.ticket} came to a worker that has no functions")
         if offer.function and self._world.has_values(row.task.id) and self._account != VALUES_WORKER:
             raise Broken(f"{offer.ticket} came to a worker that cannot read its values")
@@ -252,11 +248,11 @@ class SimWorker:
         row.started.append(offer.ticket)
         (self._passing if offer.is_idempotent else self._unreported).add(offer.ticket)
         alone = sum(self._shared[ticket] is None for ticket in self._passing)
-        if self._account != OLD_WORKER:
+        if self._account != GREEDY_WORKER:
             self._world.most_unconfirmed = max(self._world.most_unconfirmed, alone)
             if alone > SLOTS * (1 + UNCONFIRMED_MAX):
                 raise Broken(f"{self.address} has {alone} idempotent tasks without a confirmed result")
-        if self._slots_of(self._unreported) > SLOTS and self._account != OLD_WORKER:
+        if self._slots_of(self._unreported) > SLOTS and self._account != GREEDY_WORKER:
             raise Broken(f"{self.address} has started more tasks without reporting their ends than it has slots")
         self._running[offer.ticket] = offer
         if self._slots_of(self._running) > SLOTS:

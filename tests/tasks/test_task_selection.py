@@ -10,7 +10,7 @@ import pytest
 from rmqcluster.cli import questions
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.protocol.task_ids import positional_of
-from rmqcluster.tasks.storage import listings, selection
+from rmqcluster.tasks.storage import selection
 from rmqcluster.tasks.storage.selection import TaskFilter
 from tests.support.application_rig import add, filled, finish, server, tasks, typed, url_of  # noqa: F401
 
@@ -37,7 +37,6 @@ def test_a_listed_task_matches_every_filter(tasks, typed, filled):
     assert listed() == listed("--name=hello", "--name=add", "--state=FAILED", "--state=waiting") == [other, failed, old]
     assert listed("--name=hello", "--state=waiting") == listed("--older-than=1d", "--newer-than=3d") == [old]
     assert listed("--name=hello", "--newer-than=1d") == listed("--name=hello", "--limit=1") == [failed]
-    assert tasks.newest(TaskFilter(), 3) == tasks.rows(listings.TASKS, (None, None, 3))  # as in surface.txt
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """Packs several messages between scheduler and worker into one AMQP message, a *bundle*.
 
 That pays because brokers and clients take about as long for a small message as for a large one. Inside a bundle, each
-message is a header line with its kind and size, followed by its body. Earlier releases cannot read bundles.
+message is a header line with its kind and size, followed by its body.
 """
 
 from collections.abc import Iterable, Iterator

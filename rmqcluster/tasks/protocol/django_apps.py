@@ -15,6 +15,7 @@ from typing import Any
 
 from rmqcluster.base.config.parse import DJANGO_PREFIX
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks.application.app_modules import SETTINGS_VARIABLE
 from rmqcluster.tasks.protocol import frameworks
 from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction
 
@@ -33,9 +34,7 @@ def expanded(modules: Sequence[str]) -> list[str]:
     plain_modules = [name for name in modules if not name.startswith(DJANGO_PREFIX)]
     if not (settings_modules := [name.removeprefix(DJANGO_PREFIX) for name in modules if name not in plain_modules]):
         return plain_modules
-    settings = os.environ[frameworks.SETTINGS_VARIABLE] = (
-        os.environ.get(frameworks.SETTINGS_VARIABLE) or settings_modules[0]
-    )
+    settings = os.environ[SETTINGS_VARIABLE] = os.environ.get(SETTINGS_VARIABLE) or settings_modules[0]
     frameworks.set_up_django()
     for app in import_module("django.apps").apps.get_app_configs():
         _import_tasks_of(app)

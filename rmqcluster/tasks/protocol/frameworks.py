@@ -12,7 +12,7 @@ from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
-from rmqcluster.tasks.application.app_modules import SETTINGS_VARIABLE as SETTINGS_VARIABLE
+from rmqcluster.tasks.application.app_modules import SETTINGS_VARIABLE
 
 # Django's handlers for caches and task backends, by module. They keep their backends in a context variable, so
 # each task would connect again. Database connections are kept by thread, and do not have that problem.

@@ -47,7 +47,7 @@ VALUES_MAX = 32_000
 # This text serves as a code, so never reword it. Workers of every release copy the reason of a `Drop`, and
 # nothing else, into their `Release`.
 PREEMPTED = "a task of high priority needs its slot"
-# The fields that a message may lack, because earlier releases do not send them.
+# The fields that a message may lack, because it may have waited in a queue since a release that had none.
 OPTIONAL = (
     "function",
     "functions",
@@ -154,8 +154,7 @@ class Offer(TaskMessage):
 class RunLog(TaskMessage):
     """The last part of what a running task has written so far.
 
-    It reaches the scheduler in the `logs` of a `WorkerReport` or a `Release`. Schedulers of earlier releases ignore an
-    unknown field, but would refuse a new kind of message.
+    It reaches the scheduler in the `logs` of a `WorkerReport` or a `Release`.
     """
 
     kind = "log"
@@ -226,7 +225,7 @@ class Result(TaskMessage):
     announces: tuple[Ticket, ...] = ()
     is_final: bool = False  # it has failed, and no retry can help
     retry_seconds: float | None = None  # the delay before its next try, in place of the backoff
-    is_shared_failure: bool | None = None  # another task of its process may be the cause; None from earlier releases
+    is_shared_failure: bool | None = None  # another task of its process may be the cause; None means no
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ from rmqcluster.client.errors import Unknown
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
 from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgument
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.protocol.messages import (
     LOG_SECONDS,
     LOGS_MAX,
@@ -33,7 +34,7 @@ from rmqcluster.tasks.scheduling.rounds import Heard
 from rmqcluster.tasks.scheduling.rules import Undelivered
 from rmqcluster.tasks.storage import logs, unique_keys
 from rmqcluster.tasks.storage.catalog import of_row
-from rmqcluster.tasks.storage.database import Connection, DatabaseUnavailable, audit, translated
+from rmqcluster.tasks.storage.database import Connection, audit, translated
 from rmqcluster.tasks.storage.schema import DEFINITIONS
 from rmqcluster.tasks.storage.submit import insert
 from rmqcluster.tasks.storage.waits import PUT_AHEAD

@@ -30,8 +30,7 @@ from rmqcluster.tasks.protocol.messages import (
 from rmqcluster.tasks.protocol.pace import NO_ROOM, WAIT_SECONDS, gather_seconds
 from rmqcluster.tasks.scheduling.barrier import SUSPECT_SECONDS, Barrier
 from rmqcluster.tasks.scheduling.capacity import Capacity, Room, Turns, to_preempt
-from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS as LEASE_SECONDS
-from rmqcluster.tasks.scheduling.roster import KnownWorker, WorkerRoster
+from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS, KnownWorker, WorkerRoster
 from rmqcluster.tasks.scheduling.rounds import Change, Decisions, Dispatch, Heard, Reply, TaskStore
 from rmqcluster.tasks.scheduling.rules import (
     Cancelled,
@@ -237,8 +236,7 @@ class Leader:
         """Decide the deferred claims for which a slot has become free, and take back tasks that have waited too
         long.
 
-        Claims are deferred because workers of earlier releases claim more tasks than they have slots for, and may start
-        whatever is granted.
+        Claims are deferred because a worker may start whatever is granted, even beyond the slots that it reports.
         """
         for key, (claim, heard, since) in list(self._deferred.items()):
             task = self._tasks.get(claim.ticket.task)

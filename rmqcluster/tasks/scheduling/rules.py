@@ -176,14 +176,9 @@ def asks_for_time(c: Case) -> bool:
 
 
 def is_shared_failure(c: Case) -> bool:
-    """Tell whether another task in the same shared slot may have caused this failure.
-
-    Workers of earlier releases do not report that. For them a death by signal counts, since it always ends the whole
-    process.
-    """
-    if not isinstance(c.event, Result) or c.task is None or c.task.concurrency == 1:
-        return False
-    return c.event.exit_code < 0 if c.event.is_shared_failure is None else c.event.is_shared_failure
+    """Tell whether another task in the same shared slot may have caused this failure."""
+    is_shared = isinstance(c.event, Result) and bool(c.event.is_shared_failure)
+    return is_shared and c.task is not None and c.task.concurrency > 1
 
 
 def may_run_again(c: Case) -> bool:

@@ -56,7 +56,7 @@ _WAITING = f"""
 _OFFERED = f"""
     select {_TASK}, exists (select from reservation r where (r.task, r.token) = (id, task.token)) as is_reserved
     from task where state in ('dispatched', 'running') order by number"""  # noqa: S608
-# Removes the reservations of attempts that a leader of an earlier release, or a restore, has ended.
+# Removes the reservations of attempts that a restore has ended, or a leader that did not know them.
 _STALE = """
     delete from reservation r
     where not exists (select from task where (id, token, state) = (r.task, r.token, 'running'))"""

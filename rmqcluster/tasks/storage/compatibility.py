@@ -1,11 +1,10 @@
-"""Lets this release share the task database with earlier schedulers, and read one that only those have used.
+"""The stored form of task definitions, and what reads a task database or a backup that lacks some side tables.
 
-The table `definition` holds only the settings that release 0.1.0 knows. All later ones are in the side table
-`definition_extension`, a definition's *extension*, which earlier schedulers ignore (see `schema`).
+The table `definition` holds only the settings that release 0.1.0 knew. All later ones are in the side table
+`definition_extension`, a definition's *extension* (see `schema`).
 
-Each piece here names the newest release that needs it, and can be removed once updates from that release are no longer
-supported. The functions that return `Steps` are generators, which yield SQL statements and are sent the rows (see
-`steps`).
+Each piece here names the release whose stored format it concerns. The functions that return `Steps` are generators,
+which yield SQL statements and are sent the rows (see `steps`).
 """
 
 import json
@@ -15,10 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks.errors import TablesMissing
-from rmqcluster.tasks.storage.schema import CREATE_SIDE_TABLES as CREATE_SIDE_TABLES
-from rmqcluster.tasks.storage.schema import DEFINITIONS as DEFINITIONS
-from rmqcluster.tasks.storage.schema import SIDE_TABLES as SIDE_TABLES
-from rmqcluster.tasks.storage.schema import WORKERS as WORKERS
 from rmqcluster.tasks.storage.steps import Statement, Steps
 
 if TYPE_CHECKING:

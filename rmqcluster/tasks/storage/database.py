@@ -21,8 +21,7 @@ from rmqcluster.base.config.parse import has_cut_password
 from rmqcluster.base.config.secrets import cleaned, spellings, verbatim
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError
-from rmqcluster.tasks.errors import DatabaseUnavailable as DatabaseUnavailable
-from rmqcluster.tasks.errors import TablesMissing
+from rmqcluster.tasks.errors import DatabaseUnavailable, TablesMissing
 from rmqcluster.tasks.storage.schema import CREATE_SIDE_TABLES, LOCK, MIGRATIONS, TABLES, revisions
 from rmqcluster.tasks.storage.steps import Bracket, Statement, Steps, bracketed, drive
 

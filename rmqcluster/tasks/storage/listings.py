@@ -2,10 +2,6 @@
 
 from rmqcluster.tasks.storage import compatibility, schema
 
-# This one is kept for programs that were written for earlier releases. `task list` uses `selection` instead.
-TASKS = """
-    select id, definition, state, priority, attempt, submitted_at, error from task
-    where %s::text is null or state = %s order by number desc limit %s"""
 SUMMARY = """
     select definition, count(*) filter (where state = 'waiting') as waiting,
         count(*) filter (where state in ('dispatched', 'running')) as running,

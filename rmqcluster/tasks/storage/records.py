@@ -24,7 +24,8 @@ from rmqcluster.tasks.storage.compatibility import may_read, query
 from rmqcluster.tasks.storage.logs import WITHOUT_RESULT
 from rmqcluster.tasks.storage.schema import DEFINITIONS, WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
-from rmqcluster.tasks.storage.submit import FIRST_HISTORY, Submission, first_history_values, submit_one
+from rmqcluster.tasks.storage.submission import Submission
+from rmqcluster.tasks.storage.submit import FIRST_HISTORY, first_history_values, submit_one
 
 SHOWN_MAX = 1000  # how many bytes of a payload or result `look` returns
 # The columns of `task` that an application may read. The token is left out: with it, anyone who has a worker's

@@ -13,15 +13,13 @@ from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgumen
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.tasks.protocol.positions import is_same_call
-from rmqcluster.tasks.protocol.task_ids import new_id as new_id
-from rmqcluster.tasks.protocol.task_ids import positional_of
+from rmqcluster.tasks.protocol.task_ids import new_id, positional_of
 from rmqcluster.tasks.storage import catalog, unique_keys
 from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.database import Connection, execute
 from rmqcluster.tasks.storage.schema import DEFINITIONS, STARTING, WAKE
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, listed
-from rmqcluster.tasks.storage.submission import ANY_FUNCTION as ANY_FUNCTION
-from rmqcluster.tasks.storage.submission import Submission as Submission
+from rmqcluster.tasks.storage.submission import Submission
 
 # The limits of one `map`, whose statement must end within the server's timeout.
 MAP_TASKS_MAX = 250_000

@@ -59,7 +59,7 @@ PUT_AHEAD = f"""
 def new_token(slot: str) -> str:
     """Return a new token for a task in this slot.
 
-    The token names the slot, because the table has no column for it. Earlier releases write tokens without a slot.
+    The token names the slot, because the table has no column for it.
     """
     return f"{slot}:{os.urandom(8).hex()}"
 

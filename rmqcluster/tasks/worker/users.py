@@ -15,9 +15,8 @@ from pathlib import Path
 
 from rmqcluster.errors import ConfigurationError
 
-# The user ids that slots may reserve. The range leaves out the ids from 60000 to 60999, because workers of releases
-# up to 0.4 use those without reserving them, and such a worker may run on the same host. It ends below 65536,
-# because a container with a user namespace often has no higher ids.
+# The user ids that slots may reserve. The range ends below 65536, because a container with a user namespace often has
+# no higher ids.
 USERS = range(61_000, 65_000)
 NAME = "rmqcluster-task"  # the name of a user that has no account
 

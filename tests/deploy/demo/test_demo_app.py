@@ -22,7 +22,8 @@ from rmqcluster.deploy.demo.state import APP_ROLE, HOST
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
-from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
+from rmqcluster.tasks.errors import DatabaseUnavailable
+from rmqcluster.tasks.storage.database import connect
 from tests.deploy.demo.app_rig import (
     JOBS,
     as_application,

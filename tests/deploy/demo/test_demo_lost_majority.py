@@ -58,7 +58,7 @@ def test_the_last_member_takes_over_and_forwards_again_once_it_has_a_majority(mo
         federate(demo.home)
         assert_forwards(demo.home)
         last = LivedIn(
-            lambda: demo.servers().but(demo.servers().listed[2:]),
+            lambda: demo.servers().with_servers(demo.servers().listed[2:]),
             lambda: http.client.HTTPConnection(HOST, demo.state.node(3).management_port, timeout=PATIENCE_SECONDS),
         )
 

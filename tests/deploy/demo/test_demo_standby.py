@@ -6,7 +6,7 @@ import pytest
 
 from rmqcluster.deploy.demo import layout, tasks
 from rmqcluster.tasks.client import Tasks
-from rmqcluster.tasks.storage.database import DatabaseUnavailable
+from rmqcluster.tasks.errors import DatabaseUnavailable
 from tests.support.backup_rig import postgres
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until

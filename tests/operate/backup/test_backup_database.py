@@ -15,8 +15,9 @@ import pytest
 
 from rmqcluster.operate.backup import restoring
 from rmqcluster.tasks.client import Tasks
+from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.scheduling.store import PostgresStore
-from rmqcluster.tasks.storage.database import DatabaseUnavailable, Deposed, connect, migrate
+from rmqcluster.tasks.storage.database import Deposed, connect, migrate
 from rmqcluster.tasks.storage.schema import TABLES
 from tests.support.backup_rig import postgres
 from tests.support.common import PATIENCE_SECONDS, wait_until

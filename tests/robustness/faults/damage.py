@@ -95,7 +95,7 @@ def b19_the_only_copy_of_a_queue_is_saved(scene: Scene) -> None:
     """The steps of "Save what can be saved" in the manual."""
     node = scene.any_without_classic_queues()
     servers = scene.driver.servers()
-    own = servers.but([servers.listed[scene.nodes.index(node)]])
+    own = servers.with_servers([servers.listed[scene.nodes.index(node)]])
 
     def publish(channel) -> None:
         arguments = {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}

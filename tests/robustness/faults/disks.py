@@ -72,7 +72,7 @@ def _assert_set_apart(scene: Scene, node: str, volume: LoopVolume, state: str) -
         channel.queue_delete("beside.a.failed.disk")
 
     wait_until(refuses_clients, SOON_SECONDS, "its client port is closed")
-    through_any(servers.but([healthy]), declare, "no queue can be declared")
+    through_any(servers.with_servers([healthy]), declare, "no queue can be declared")
     scene.goes_on()
     host = scene.seen.row(node)["host"]
     status = scene.driver.run("status").stdout

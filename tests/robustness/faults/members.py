@@ -151,7 +151,9 @@ def k31_a_member_hangs_until_it_is_given_up(scene: Scene) -> None:
     scene.driver.thaw(node)
     wait_until(scene.seen.is_united, REUNION_SECONDS, "all see each other")
     scene.await_members(*scene.nodes)
-    woken, other = (servers.but([servers.listed[scene.nodes.index(name)]]) for name in (node, scene.any_but(node)))
+    woken, other = (
+        servers.with_servers([servers.listed[scene.nodes.index(name)]]) for name in (node, scene.any_but(node))
+    )
     exchange = f"{scene.ledger.exchange}.k31"
     through_any(woken, lambda channel: channel.exchange_declare(exchange), "the woken member takes no declaration")
     through_any(other, lambda channel: channel.exchange_declare(exchange, passive=True), "the others do not know it")

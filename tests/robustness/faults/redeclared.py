@@ -65,5 +65,5 @@ def _through(scene: Scene, node: str, use: Callable[..., object]) -> None:
         use(channel)
 
     servers = scene.driver.servers()
-    member = servers.but([servers.listed[scene.nodes.index(node)]])
+    member = servers.with_servers([servers.listed[scene.nodes.index(node)]])
     through_any(member, confirmed, f"{node} does not serve the queue", PATIENCE_SECONDS, holds_messages=True)

@@ -42,7 +42,7 @@ def _assert_repaired(scene: Scene, race_file: str) -> None:
         assert wait_until(repair_outcomes, PATIENCE_SECONDS, "the monitor tries a repair") == ["done"]
         traffic.goes_on(ledger)
         ledger.stop()
-        _assert_readable(servers.but([servers.listed[scene.nodes.index(struck)]]), ledger)
+        _assert_readable(servers.with_servers([servers.listed[scene.nodes.index(struck)]]), ledger)
 
 
 def _evaluate(scene: Scene, node: str, expression: str) -> str:

@@ -203,7 +203,7 @@ def _vhost(scene: Scene, node: str, name: str) -> Iterator[Servers]:
     names = f"[VHost, User] = {as_json([vhost, member.listed[0].user])}"
     permit = 'All = <<".*">>, rabbit_auth_backend_internal:set_permissions(User, VHost, All, All, All, User)'
     _evaluate(scene, node, f"{names}, rabbit_vhost:add(VHost, User), {permit}")
-    yield member.but([replace(member.listed[0], vhost=vhost)])
+    yield member.with_servers([replace(member.listed[0], vhost=vhost)])
     _evaluate(scene, node, f"{names}, ok = rabbit_vhost:delete(VHost, User)")
 
 
@@ -263,7 +263,7 @@ def _consume(servers: Servers, queue: str) -> None:
 
 def _member(scene: Scene, node: str) -> Servers:
     servers = scene.driver.servers()
-    return servers.but([servers.listed[scene.nodes.index(node)]])
+    return servers.with_servers([servers.listed[scene.nodes.index(node)]])
 
 
 def _evaluate(scene: Scene, node: str, expression: str) -> str:

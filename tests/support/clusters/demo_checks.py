@@ -15,7 +15,8 @@ import redis
 from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.deploy.demo import clients, layout, node, state, tasks
 from rmqcluster.deploy.demo.state import APP_ROLE, HOST
-from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
+from rmqcluster.tasks.errors import DatabaseUnavailable
+from rmqcluster.tasks.storage.database import connect
 from tests.support.drivers.on_demo import redis_client
 
 ACCOUNTS = {"admin": "admin", "app1": "application", "scheduler": "scheduler", "worker1": "worker"}  # and their secrets

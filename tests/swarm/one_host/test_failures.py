@@ -116,11 +116,11 @@ def test_what_a_dead_members_consumer_held_comes_soon_again(stack: Stack) -> Non
         stack.await_whole()
         with Publisher(driver.servers()) as publisher:
             publisher.publish("", queue, b"held").result()
-        holder = Consumer(queue, driver.servers().but([first]))
+        holder = Consumer(queue, driver.servers().with_servers([first]))
         held = holder.get(HELD_SECONDS)
         driver.kill(driver.nodes()[0])
         try:
-            with Consumer(queue, driver.servers().but([second])) as other:
+            with Consumer(queue, driver.servers().with_servers([second])) as other:
                 again = other.get(HELD_SECONDS)
                 again.ack()
         finally:

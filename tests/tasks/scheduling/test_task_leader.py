@@ -7,7 +7,8 @@ from rmqcluster.client.liveness import PING_SECONDS
 from rmqcluster.tasks.model import State, Task
 from rmqcluster.tasks.protocol.messages import BarrierMarker, Drop, Grant, Result, TaskClaim, WorkerReport
 from rmqcluster.tasks.protocol.pace import NO_ROOM
-from rmqcluster.tasks.scheduling.leader import KEEP_SECONDS, LEASE_SECONDS, Heard, Leader, Reply, TaskStore
+from rmqcluster.tasks.scheduling.leader import KEEP_SECONDS, Heard, Leader, Reply, TaskStore
+from rmqcluster.tasks.scheduling.roster import LEASE_SECONDS
 from rmqcluster.tasks.scheduling.rules import Cancelled
 from rmqcluster.tasks.scheduling.scheduler import HEARTBEAT_SECONDS
 from rmqcluster.tasks.scheduling.store import TERM_SECONDS

@@ -13,7 +13,7 @@ from rmqcluster.tasks.worker import assignments
 from rmqcluster.tasks.worker.assignments import Assignments, AssignmentStage
 from tests.support.common import slow_after
 from tests.tasks.task_world import World, run_seed
-from tests.tasks.task_world_workers import SLOTS, Broken, OldAssignments
+from tests.tasks.task_world_workers import SLOTS, Broken, GreedyAssignments
 
 pytestmark = pytest.mark.ci
 
@@ -146,7 +146,7 @@ def ignores_announcements(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def starts_before_the_last_result_is_safe(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Assignments, "_start_next", OldAssignments._start_next)
+    monkeypatch.setattr(Assignments, "_start_next", GreedyAssignments._start_next)
 
 
 @pytest.mark.slow
