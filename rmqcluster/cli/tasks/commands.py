@@ -27,7 +27,7 @@ from rmqcluster.tasks.storage import listings
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget
-    from rmqcluster.tasks.client import TaskOutcome
+    from rmqcluster.tasks.outcomes import TaskOutcome
 
 PRIORITY = click.Choice(["high", "normal", "low"], case_sensitive=False)
 

@@ -111,7 +111,8 @@ def start(
     `--env-file`, unless `as_before` is set. Raises NotRunning if a service does not come up.
     """
     from rmqcluster.tasks.client import Tasks
-    from rmqcluster.tasks.storage.database import DatabaseUnavailable, migrate
+    from rmqcluster.tasks.errors import DatabaseUnavailable
+    from rmqcluster.tasks.storage.database import migrate
 
     names = _without_replaced(demo, names)
     if not as_before and not any(processes(demo, name) for name in WORKERS):
@@ -163,7 +164,8 @@ def await_app_role(demo: DemoState) -> None:
 
     A scheduler sets that role's password when it becomes the leader.
     """
-    from rmqcluster.tasks.storage.database import DatabaseUnavailable, connect
+    from rmqcluster.tasks.errors import DatabaseUnavailable
+    from rmqcluster.tasks.storage.database import connect
 
     app_url = url_as(demo, APP_USER, demo.secret_file(APP_ROLE).read_text().strip())
     Retry(SECONDS, POLL_SECONDS, (DatabaseUnavailable,)).call(lambda: connect(app_url, "rmqcluster demo").close())
