@@ -419,7 +419,7 @@ def parameters(
 ) -> pika.ConnectionParameters:
     """Return pika's parameters for a connection to `server`. The broker shows `name` as the connection's name."""
     tls = pika.SSLOptions(context or ssl.create_default_context(), server.name or server.host) if server.tls else None
-    return pika.ConnectionParameters(
+    result = pika.ConnectionParameters(
         server.host,
         server.port,
         server.vhost,
@@ -430,6 +430,10 @@ def parameters(
         ssl_options=tls,
         client_properties={"connection_name": name},
     )
+    # From 1.5 on, pika drops the connection at a message above 64 MiB, though a broker can be set to accept more.
+    if largest := getattr(result, "MAX_INBOUND_MESSAGE_BODY_SIZE_LIMIT", None):
+        result.max_inbound_message_body_size = largest
+    return result
 
 
 def blocking_parameters(

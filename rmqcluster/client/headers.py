@@ -1,4 +1,4 @@
-"""Adds support for floats in message headers. pika refuses to write them, and truncates them when it reads them.
+"""Adds support for floats in message headers. Before 1.5, pika refuses to write them, and truncates those it reads.
 
 `pika_connection.py` calls this. In AMQP, every header value begins with a one-byte type tag: `F` for a table, `A` for
 an array, and `f` or `d` for a float. Values of all other types are left to pika.
@@ -6,6 +6,7 @@ an array, and `f` or `d` for a float. Values of all other types are left to pika
 
 import math
 import struct
+from collections.abc import Iterator
 from copy import copy
 from typing import Any
 
@@ -13,6 +14,7 @@ from pika import BasicProperties, data
 
 _LENGTH = struct.Struct(">I")
 _FLOATS = {b"f": struct.Struct(">f"), b"d": struct.Struct(">d")}
+_MAYBE_TRUNCATED = getattr(data, "long", ())  # the type that pika gives floats and 64-bit integers before 1.5
 
 
 class WithFloats:
@@ -33,17 +35,28 @@ class WithFloats:
         return [raw[:offset], _encode_value(dict(self._properties.headers))[1:], raw[offset + _LENGTH.size :]]
 
 
-def restore_floats(properties: BasicProperties, raw: bytes) -> None:
-    """Decode the headers again from `raw`, the encoded properties, if pika may have truncated a float in them."""
-    if _has_long(properties.headers):
+def decode_properties(raw: bytes) -> BasicProperties:
+    """Decode a message's properties, with the floats in its headers intact.
+
+    Raises ValueError for NaN and infinity, because a message with such a header could not be published again.
+    """
+    properties = BasicProperties()
+    properties.decode(raw)
+    values = list(_plain_values(properties.headers)) if properties.headers else []
+    if any(isinstance(value, _MAYBE_TRUNCATED) for value in values):
         properties.headers = _decode_value(b"F" + raw[_start_of_headers(raw) :], 0)[0]
+    elif any(isinstance(value, float) and not math.isfinite(value) for value in values):
+        raise ValueError("a header holds NaN or infinity")
+    return properties
 
 
-def _has_long(value: Any) -> bool:
-    """Tell whether a value contains a `data.long`, the subclass of int that pika gives floats and 64-bit integers."""
+def _plain_values(value: Any) -> Iterator[Any]:
+    """Yield all that a header value holds, apart from its tables and arrays themselves."""
     if isinstance(value, dict | list):
-        return any(map(_has_long, value.values() if isinstance(value, dict) else value))
-    return isinstance(value, data.long)
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _plain_values(item)
+    else:
+        yield value
 
 
 def _start_of_headers(raw: bytes) -> int:

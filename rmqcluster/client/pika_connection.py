@@ -7,6 +7,7 @@ messages whose properties pika cannot decode.
 import logging
 import struct
 import time
+import warnings
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -22,6 +23,7 @@ log = logging.getLogger("rmqcluster.client")
 BATCH_BYTES = 64 * 1024  # Batches are kept small, because pika copies the rest of a buffer after each partial write.
 # AMQP 0-9-1 limits properties to one frame of 128 KiB, but publishers of other protocols can exceed that.
 PROPERTIES_BYTES_MAX = 1024 * 1024
+_FRAME_START = struct.Struct(">BHL")  # frame type, channel, frame size
 _HEADER_FRAME = struct.Struct(">BHLLQ")  # frame type, channel, frame size, class and weight, body size
 
 
@@ -42,6 +44,10 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
     has_heard = False  # whether any bytes have arrived since `Connection` last reset this
     downloaded_at = 0.0  # when a read last ended in the middle of a frame, as it does during a large download
     _batch: bytearray | None = None
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        self._unread = bytearray()  # what has arrived of the next frames
+        super().__init__(*arguments, **options)
 
     def batched(self, send: Callable[[], None]) -> None:
         """Call `send`, and write the frames that it produces together.
@@ -78,9 +84,20 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
         return _HeartbeatSender(self, self.params.heartbeat)
 
     def _on_data_available(self, data_in: bytes) -> None:
-        super()._on_data_available(data_in)
+        """Handle the frames that are now complete. pika's own loop has no way to go on after a bad header frame."""
         self.has_heard = True
-        if self._frame_buffer:
+        self.bytes_received += len(data_in)
+        unread = self._unread
+        unread += data_in
+        while len(unread) >= _FRAME_START.size:
+            size = _FRAME_START.size + _FRAME_START.unpack_from(unread)[2] + pika.spec.FRAME_END_SIZE
+            if len(unread) < size:
+                break
+            raw = bytes(unread[:size])
+            del unread[:size]
+            is_header = raw[0] == pika.spec.FRAME_HEADER
+            self._process_frame(_decode_header(raw) if is_header else pika.frame.decode_frame(raw)[1])
+        if unread:
             self.downloaded_at = time.monotonic()
 
     def _output_marshaled_frames(self, marshaled_frames: Sequence[bytes]) -> None:
@@ -93,32 +110,11 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
         super()._output_marshaled_frames(marshaled_frames)
 
     def _send_message(self, channel_number: int, method_frame: Any, content: tuple[Any, bytes]) -> None:
-        """Send a message, and encode its headers ourselves if pika cannot, as when they contain a float."""
+        """Send a message, and encode its headers ourselves if pika cannot, as before 1.5 if they contain a float."""
         try:
             super()._send_message(channel_number, method_frame, content)
         except amqp.UnsupportedAMQPFieldException:  # pika raises this before it sends anything.
             super()._send_message(channel_number, method_frame, (headers.WithFloats(content[0]), content[1]))
-
-    def _read_frame(self) -> Any:
-        """Decode the next frame, and restore the floats in its headers.
-
-        Properties that are too large or cannot be decoded are left out. Otherwise their message would break every
-        connection to which it is delivered.
-        """
-        buffer = self._frame_buffer
-        if len(buffer) > PROPERTIES_BYTES_MAX and buffer[0] == pika.spec.FRAME_HEADER:
-            size = _HEADER_FRAME.unpack_from(buffer)[2]
-            if PROPERTIES_BYTES_MAX < size <= len(buffer) - pika.spec.FRAME_HEADER_SIZE - pika.spec.FRAME_END_SIZE:
-                return _without_properties(buffer, f"{size} bytes are more than {PROPERTIES_BYTES_MAX}")
-        try:
-            consumed, frame = super()._read_frame()
-            if isinstance(frame, pika.frame.Header) and frame.properties.headers:
-                headers.restore_floats(frame.properties, buffer[_HEADER_FRAME.size : consumed])
-            return consumed, frame
-        except (RecursionError, ValueError, OverflowError, OSError, amqp.InvalidFieldTypeException) as error:
-            if buffer[0] != pika.spec.FRAME_HEADER:
-                raise
-            return _without_properties(buffer, repr(error))
 
 
 class BriefConnection(PikaConnection):
@@ -131,9 +127,27 @@ class BriefConnection(PikaConnection):
         return SelectConnection._create_heartbeat_checker(self)
 
 
-def _without_properties(buffer: bytes, why: str) -> tuple[int, pika.frame.Header]:
-    """Skip the header frame that begins `buffer`. Return its size, and a replacement with empty properties."""
+def connect_briefly(parameters: pika.ConnectionParameters) -> pika.BlockingConnection:
+    """Open a `BlockingConnection` that has our changes."""
+    # pika 1.5 deprecates this class, but earlier releases lack its successor. An application can do nothing about
+    # that, and may treat warnings as errors. The filter is set each time because test runners reset the filters.
+    warnings.filterwarnings("ignore", "BlockingConnection is deprecated", DeprecationWarning, __name__)
+    return pika.BlockingConnection(parameters, _impl_class=BriefConnection)
+
+
+def _decode_header(raw: bytes) -> pika.frame.Header:
+    """Decode the frame that holds a message's properties.
+
+    Properties that are too large or cannot be decoded are left out. Otherwise their message would break every
+    connection to which it is delivered, or pika would discard it.
+    """
+    _, channel, size, _, body_size = _HEADER_FRAME.unpack_from(raw)
+    if size > PROPERTIES_BYTES_MAX:
+        why = f"{size} bytes are more than {PROPERTIES_BYTES_MAX}"
+    else:
+        try:
+            return pika.frame.Header(channel, body_size, headers.decode_properties(raw[_HEADER_FRAME.size : -1]))
+        except (RecursionError, ValueError, OverflowError, OSError, amqp.ProtocolSyntaxError) as error:
+            why = repr(error)
     log.warning("the properties of a message cannot be read, and are left out: %s", why)
-    _, channel, size, _, body_size = _HEADER_FRAME.unpack_from(buffer)
-    consumed = pika.spec.FRAME_HEADER_SIZE + size + pika.spec.FRAME_END_SIZE
-    return consumed, pika.frame.Header(channel, body_size, UnreadProperties())
+    return pika.frame.Header(channel, body_size, UnreadProperties())

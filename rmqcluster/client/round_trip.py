@@ -16,6 +16,7 @@ from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
 from rmqcluster.base.config.secrets import spellings
 from rmqcluster.base.config.settings import Account
+from rmqcluster.client.pika_connection import connect_briefly
 from rmqcluster.errors import BrokerUnavailable
 
 ANSWER_SECONDS = 5.0  # the timeout for each stage of connecting, and for being blocked by an alarm
@@ -149,9 +150,9 @@ class RoundTrip:
         for login in earlier_logins:
             self._parameters.credentials = login
             with suppress(amqp.ProbableAuthenticationError, amqp.AuthenticationError):
-                return pika.BlockingConnection(self._parameters)
+                return connect_briefly(self._parameters)
         self._parameters.credentials = last_login
-        return pika.BlockingConnection(self._parameters)
+        return connect_briefly(self._parameters)
 
     def _send_and_receive(self, channel: BlockingChannel) -> None:
         """Run the steps after connecting. `_step` always names the current one, for the error message."""

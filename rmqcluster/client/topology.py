@@ -5,7 +5,6 @@ import traceback
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
-import pika
 from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
@@ -14,7 +13,7 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.client.bindings import bind
 from rmqcluster.client.connection import ACCESS_REFUSED, PRECONDITION_FAILED, blocking_parameters
 from rmqcluster.client.errors import Refused
-from rmqcluster.client.pika_connection import BriefConnection
+from rmqcluster.client.pika_connection import connect_briefly
 from rmqcluster.client.pika_errors import in_words
 from rmqcluster.client.servers import FailedLogins, Servers, configured
 
@@ -48,7 +47,7 @@ def through_any(
         parameters = blocking_parameters(servers, server, "topology", holds_messages=holds_messages)
         parameters.blocked_connection_timeout = LIMIT_SECONDS
         try:
-            with closing(pika.BlockingConnection(parameters, _impl_class=BriefConnection)) as connection:
+            with closing(connect_briefly(parameters)) as connection:
                 act(connection.channel())
         except (amqp.AMQPError, AMQPConnectorException, OSError, ValueError) as error:
             _close_sockets_of(error)

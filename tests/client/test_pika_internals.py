@@ -1,50 +1,123 @@
-"""What to check before the upper bound of pika is raised."""
+"""What the client relies on inside pika. Run these with the lowest and the newest release that we allow."""
 
 import inspect
 import struct
+import warnings
 from decimal import Decimal
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pika
 import pytest
 from pika.adapters.select_connection import SelectConnection
 
-from rmqcluster.client.pika_connection import BATCH_BYTES, PROPERTIES_BYTES_MAX, PikaConnection
+from rmqcluster.client import Server
+from rmqcluster.client.connection import parameters
+from rmqcluster.client.pika_connection import (
+    BATCH_BYTES,
+    PROPERTIES_BYTES_MAX,
+    PikaConnection,
+    UnreadProperties,
+    connect_briefly,
+)
+
+CHANNEL = 3
+
+
+class Wire:
+    """A connection with one consumer, whose socket is replaced by `written` and `receive`."""
+
+    def __init__(self):
+        settings = parameters(Server("127.0.0.1"), "test", None)
+        connection = PikaConnection(settings, custom_ioloop=MagicMock(), internal_connection_workflow=False)
+        self.connection = connection
+        self.written, self.delivered = [], []
+        connection._transport = Mock(write=self.written.append)
+        connection._body_max_length = 4096
+        connection._set_connection_state(connection.CONNECTION_OPEN)
+        self.channel = connection.channel(CHANNEL)
+        self.receive(pika.frame.Method(CHANNEL, pika.spec.Channel.OpenOk()).marshal())
+        self.channel.basic_consume("queue", lambda *message: self.delivered.append(message[2:]), consumer_tag="tag")
+        self.written.clear()
+
+    def receive(self, data):
+        self.connection._on_data_available(data)
+
+
+def delivery(header_frame):
+    method = pika.frame.Method(CHANNEL, pika.spec.Basic.Deliver("tag", 1, False, "", "queue"))
+    return method.marshal() + header_frame + pika.frame.Body(CHANNEL, b"body").marshal()
+
+
+def header_frame_with(value):
+    """Return the header frame of a message whose only header has this encoded value."""
+    table = b"\x01a" + value
+    properties = Mock(INDEX=60, encode=lambda: [struct.pack(">HI", 0x2000, len(table)), table])
+    return pika.frame.Header(CHANNEL, 4, properties).marshal()
+
+
+def nested(depth):
+    value = b"V"
+    for _ in range(depth):
+        value = b"A" + struct.pack(">I", len(value)) + value
+    return value
+
+
+def written(properties):
+    wire = Wire()
+    wire.channel.basic_publish("", "queue", b"body", properties)
+    return wire.written[1]
+
+
+def read(header_frame):
+    wire = Wire()
+    wire.receive(delivery(header_frame))
+    [(properties, body)] = wire.delivered
+    assert (body, wire.written) == (b"body", [])
+    return properties
 
 
 def test_every_overridden_method_still_exists() -> None:
     """An override of a method that pika has dropped would never run, and nothing else would tell."""
     private = [name for name, one in vars(PikaConnection).items() if callable(one) and name.startswith("_")]
 
-    assert "_read_frame" in private
-    assert [name for name in [*private, "_terminate_stream"] if not hasattr(SelectConnection, name)] == []
+    assert "_on_data_available" in private
+    called = ["_terminate_stream", "_process_frame"]
+    assert [name for name in private + called if not hasattr(SelectConnection, name)] == []
     assert "_impl_class" in inspect.signature(pika.BlockingConnection).parameters
 
 
 @pytest.mark.parametrize(("size", "is_read"), [(PROPERTIES_BYTES_MAX - 100, True), (PROPERTIES_BYTES_MAX, False)])
-def test_oversized_properties_are_skipped_once_they_have_arrived(size, is_read):
-    connection = PikaConnection.__new__(PikaConnection)
-    frame = pika.frame.Header(3, 7, pika.BasicProperties(headers={"a": "x" * size})).marshal()
-    connection._frame_buffer = frame[:-1]
-    assert connection._read_frame() == (0, None)
-    connection._frame_buffer = frame + bytes(1000)
-    consumed, header = connection._read_frame()
-    assert (consumed, header.channel_number, header.body_size) == (len(frame), 3, 7)
-    assert bool(header.properties.headers) == is_read
+def test_oversized_properties_are_skipped(size, is_read):
+    frame = pika.frame.Header(CHANNEL, 4, pika.BasicProperties(headers={"a": "x" * size})).marshal()
+    assert bool(read(frame).headers) == is_read
 
 
-def written(properties):
-    connection = PikaConnection.__new__(PikaConnection)
-    connection._body_max_length, connection._output_marshaled_frames = 4096, Mock()
-    connection._send_message(1, pika.spec.Basic.Publish(), (properties, b"body"))
-    [call] = connection._output_marshaled_frames.call_args_list
-    return call.args[0][1]
+@pytest.mark.parametrize("value", [b"d" + struct.pack(">d", float("nan")), b"?", nested(2000)], ids=len)
+def test_a_message_with_an_unreadable_header_arrives_without_properties(value):
+    """pika 1.5 itself would reject a deeply nested one, and so lose it."""
+    assert isinstance(read(header_frame_with(value)), UnreadProperties)
 
 
-def read(frame):
-    connection = PikaConnection.__new__(PikaConnection)
-    connection._frame_buffer = frame + b"the next frame"
-    return connection._read_frame()[1].properties
+def test_frames_may_arrive_in_pieces_of_any_size():
+    data = delivery(header_frame_with(b"t\x01")) * 2
+    for size in range(1, len(data) + 1):
+        wire = Wire()
+        for start in range(0, len(data), size):
+            wire.receive(data[start : start + size])
+        assert [(properties.headers, body) for properties, body in wire.delivered] == [({"a": True}, b"body")] * 2
+        assert bool(wire.connection.downloaded_at) or size >= len(data) // 2
+
+
+def test_the_largest_message_that_a_broker_allows_is_awaited():
+    wire = Wire()
+    wire.receive(pika.frame.Header(CHANNEL, 512 * 2**20, pika.BasicProperties()).marshal())
+    assert wire.channel._content_assembler._header_frame.body_size == 512 * 2**20
+
+
+def test_an_application_that_treats_warnings_as_errors_can_connect(monkeypatch):
+    monkeypatch.setattr(pika.BlockingConnection, "_create_connection", Mock())
+    with warnings.catch_warnings(action="error"):
+        assert isinstance(connect_briefly(pika.ConnectionParameters()), pika.BlockingConnection)
 
 
 @pytest.mark.parametrize("before", [{}, {"content_encoding": "gzip"}, {"content_type": "a/b", "content_encoding": "c"}])
@@ -55,14 +128,12 @@ def test_floats_in_headers_are_written_and_read_whole(before):
     assert vars(arrived) == vars(properties)
     assert type(arrived.headers["b"][0]) is float
     assert written(arrived) == written(properties)
-    with pytest.raises(pika.exceptions.UnsupportedAMQPFieldException):
-        properties.encode()  # pika is as it was for its other users
 
 
 def test_a_float_of_32_bits_is_read_and_one_that_is_not_finite_is_refused():
     frame = written(pika.BasicProperties(headers={"a": 7}))
     assert read(frame.replace(b"I" + struct.pack(">i", 7), b"f" + struct.pack(">f", 1.5))).headers == {"a": 1.5}
-    with pytest.raises(ValueError, match="a header cannot hold nan"):
+    with pytest.raises((ValueError, pika.exceptions.AMQPError), match="nan"):
         written(pika.BasicProperties(headers={"a": [float("nan")]}))
 
 

@@ -146,14 +146,18 @@ def test_a_return_is_matched_with_its_own_message(formed: Cluster) -> None:
 
 
 def test_a_header_that_cannot_be_decoded_ends_no_connection(formed: Cluster) -> None:
-    """Here a timestamp in milliseconds, which other clients can send and pika cannot read."""
+    """Here arrays that are nested too deeply for pika, which other clients can send."""
 
-    class InMilliseconds(pika.BasicProperties):
+    class Nested(pika.BasicProperties):
         def encode(self) -> list[bytes]:
-            return [b"".join(super().encode()).replace(b"whenl", b"whenT")]  # the field's type
+            value = b"V"
+            for _ in range(2000):
+                value = b"A" + len(value).to_bytes(4) + value
+            table = b"\x04deep" + value
+            return [self.FLAG_HEADERS.to_bytes(2), len(table).to_bytes(4), table]
 
     with Publisher(formed.servers()) as publisher, Consumer(QUEUE, formed.servers()) as consumer:
-        publisher.publish("", QUEUE, b"x", InMilliseconds(headers={"when": 1_800_000_000_000}))
+        publisher.publish("", QUEUE, b"x", Nested())
         delivery = consumer.get(PATIENCE_SECONDS)
         delivery.ack()
     assert (delivery.body, delivery.properties.headers, delivery.redelivered) == (b"x", None, False)
