@@ -7,8 +7,10 @@ set -eu
 rights='resetchannels &__keyevent@*__:expired -@all +client|setname +select +ping +info +time +eval +evalsha +getrange +set +del +pttl +sadd +srem +smembers +xadd +xrevrange +xread +subscribe'
 # <!-- /rights -->
 
-hashed() {
+hashed() { # FILE [PREFIX SUFFIX]
   password=$(cat "$1")
+  password=${password#"${2:-}"}
+  password=${password%"${3:-}"}
   if [ -z "$password" ]; then echo "the secret $1 is empty: Redis would be open to everybody" >&2; exit 78; fi
   printf %s "$password" | sha256sum | cut -d ' ' -f 1
 }
@@ -25,7 +27,8 @@ if [ -e $manifest ] && command -v redis-check-aof >/dev/null && ! is_sound; then
 fi
 # <!-- /repair -->
 
-members=$(hashed "$REDIS_PASS_FILE")
+# The members read their secret without a byte order mark or carriage return. redis-cli gets the operator's as it is.
+members=$(hashed "$REDIS_PASS_FILE" "$(printf '\357\273\277')" "$(printf '\r')")
 admin=$(hashed "$REDIS_ADMIN_PASS_FILE")
 # Nobody can log in as the default user. It needs its rights all the same: Redis replays transactions from its file as this
 # user, and leaves out what he may not do (redis/redis#14541).

@@ -6,7 +6,6 @@ confirm, and reads it back.
 
 import ssl
 import uuid
-from contextlib import suppress
 from threading import Thread
 
 import pika
@@ -14,7 +13,6 @@ from pika import exceptions as amqp
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 
-from rmqcluster.base.config.secrets import spellings
 from rmqcluster.base.config.settings import Account
 from rmqcluster.client.pika_connection import connect_briefly
 from rmqcluster.errors import BrokerUnavailable
@@ -113,9 +111,9 @@ class RoundTrip:
             stack_timeout=2 * ANSWER_SECONDS,
             blocked_connection_timeout=ANSWER_SECONDS,
             ssl_options=pika.SSLOptions(tls, host) if tls else None,
+            credentials=pika.PlainCredentials(account.name, account.password.value),
             client_properties={"connection_name": "rmqcluster doctor"},
         )
-        self._logins = [pika.PlainCredentials(account.name, password) for password in spellings(account.password.value)]
         # An account may declare names that begin with its own.
         self._queue = f"{account.name}.rmqcluster-{uuid.uuid4().hex[:8]}"
         self._step = CONNECT
@@ -137,22 +135,12 @@ class RoundTrip:
 
     def _run(self) -> None:
         try:
-            with self._connect() as connection:
+            with connect_briefly(self._parameters) as connection:
                 self._step = OPEN
                 connection.channel()
                 self._send_and_receive(connection.channel())
         except (amqp.AMQPError, AMQPConnectorException, OSError) as error:
             self._error = error
-
-    def _connect(self) -> pika.BlockingConnection:
-        """Connect, and try each spelling of the password: the broker may store it with its file's carriage return."""
-        *earlier_logins, last_login = self._logins
-        for login in earlier_logins:
-            self._parameters.credentials = login
-            with suppress(amqp.ProbableAuthenticationError, amqp.AuthenticationError):
-                return connect_briefly(self._parameters)
-        self._parameters.credentials = last_login
-        return connect_briefly(self._parameters)
 
     def _send_and_receive(self, channel: BlockingChannel) -> None:
         """Run the steps after connecting. `_step` always names the current one, for the error message."""

@@ -1,8 +1,4 @@
-"""`Servers`, which lists the brokers that a client may use and chooses the next one, and the settings that fill it.
-
-A password from a file may have two *spellings*: with and without the file's byte order mark or Windows line end. A
-broker may have stored either, so each server is tried with both.
-"""
+"""`Servers`, which lists the brokers that a client may use and chooses the next one, and the settings that fill it."""
 
 import logging
 import os
@@ -15,7 +11,7 @@ from pathlib import Path
 from threading import Lock
 
 from rmqcluster.base.config import table
-from rmqcluster.base.config.secrets import spellings
+from rmqcluster.base.config.secrets import marks_warning
 from rmqcluster.base.config.settings import TlsMode, TlsSettings
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.config.tls_context import ReloadingContext, client_context
@@ -108,6 +104,8 @@ def _password(reader: Reader) -> str:
     file = reader.file_of(table.CLIENT_PASSWORD)
     if password is None:
         return "guest"
+    if warning := marks_warning(file):
+        log.warning("%s", warning)
     return FilePassword.of(password.value, file.absolute()) if file else password.value
 
 
@@ -175,7 +173,7 @@ class Servers:
         self._servers: tuple[Server, ...] = ()
         self._records: dict[Server, _Record] = {}
         self._found: dict[Server, list[Server]] = {}  # the brokers that each entry stood for at its last lookup
-        self._password: str | None = None  # the password with which a login last succeeded
+        self._has_logged_in = False
         self._refused_at: float | None = None  # since when that password has been refused
         self.set(servers)
         on_fork(self._replace_lock)
@@ -263,10 +261,7 @@ class Servers:
 
     @property
     def found(self) -> frozenset[Server]:
-        """The individual brokers that the listed servers stood for when they were last looked up successfully.
-
-        A broker appears once for each spelling of its password.
-        """
+        """The individual brokers that the listed servers stood for when they were last looked up successfully."""
         return frozenset(broker for server in self._servers for broker in self._found.get(server, ()))
 
     def choose(self) -> tuple[Server, float]:
@@ -280,27 +275,22 @@ class Servers:
             now = self._monotonic()
             ready = [broker for broker in brokers if self._record(broker).skipped_until <= now]
             if ready:
-                # If the password has several spellings, prefer the one that has worked before.
-                has_spellings = len(set(brokers)) > len({replace(broker, password="") for broker in brokers})
-                with_proven_password = [
-                    broker for broker in ready if has_spellings and broker.password == self._password
-                ]
-                return random.choice(with_proven_password or ready), 0.0
+                return random.choice(ready), 0.0
             soonest = min(brokers, key=lambda broker: (self._record(broker).skipped_until, random.random()))
             return soonest, min(1.0, self._record(soonest).skipped_until - now)
 
     def _look_up(self, server: Server) -> list[Server]:
-        """Return the brokers that one entry of the list stands for, once with each spelling of the password.
+        """Return the brokers that one entry of the list stands for, with its current password.
 
         If the lookup fails, use its previous result. If there is none, treat the entry's host as a single broker.
         """
         seconds = ASK_SECONDS if server in self._found else min(self.silence_seconds, self.connect_seconds)
         try:
-            brokers = self._found[server] = _with_each_spelling(look_up(server, seconds), server.password)
+            brokers = self._found[server] = _with_password(look_up(server, seconds), server.password)
         except (OSError, UnicodeError):  # A malformed name raises UnicodeError.
             if server not in self._found:
-                return _with_each_spelling([replace(server, every=False, supervisor_port=0)], server.password)
-            brokers = self._found[server] = _with_each_spelling(self._found[server], server.password)
+                return _with_password([replace(server, every=False, supervisor_port=0)], server.password)
+            brokers = self._found[server] = _with_password(self._found[server], server.password)
         return brokers
 
     def failed(self, server: Server) -> bool:
@@ -318,7 +308,7 @@ class Servers:
         """Record a successful login, so that the server's earlier failures are forgotten."""
         with self._lock:
             self._records.pop(server, None)
-            self._password = server.password
+            self._has_logged_in = True
             self._refused_at = None
 
     def _awaits_password(self) -> bool:
@@ -326,7 +316,7 @@ class Servers:
 
         That applies only if a login has worked before, and for `NEW_PASSWORD_SECONDS` from the first refusal.
         """
-        if self._password is None or not any(isinstance(server.password, FilePassword) for server in self._servers):
+        if not self._has_logged_in or not any(isinstance(server.password, FilePassword) for server in self._servers):
             return False
         now = self._monotonic()
         refused_at = self._refused_at
@@ -339,14 +329,10 @@ class Servers:
         return self._records.setdefault(server, _Record())
 
 
-def _with_each_spelling(servers: Iterable[Server], password: str) -> list[Server]:
-    """Return a copy of each server for each spelling of the current password.
-
-    A broker may have stored the password with the carriage return of its file. So a login counts as refused only when
-    both spellings have failed.
-    """
-    all_spellings = spellings(password.current() if isinstance(password, FilePassword) else password)
-    return list(dict.fromkeys(replace(server, password=spelling) for server in servers for spelling in all_spellings))
+def _with_password(servers: Iterable[Server], password: str) -> list[Server]:
+    """Return a copy of each server with this password, or with its successor if its file has a new one."""
+    current = password.current() if isinstance(password, FilePassword) else password
+    return list(dict.fromkeys(replace(server, password=current) for server in servers))
 
 
 class FailedLogins:

@@ -16,7 +16,7 @@ from psycopg_pool import AsyncConnectionPool, PoolClosed, PoolTimeout
 
 from rmqcluster.tasks import pooling
 from rmqcluster.tasks.errors import DatabaseUnavailable
-from rmqcluster.tasks.storage.database import login, translated
+from rmqcluster.tasks.storage.database import full_address, translated
 from rmqcluster.tasks.storage.steps import Bracket, Interval, Statement, Steps, T, bracketed, drive_async, listed
 from rmqcluster.tasks.waiting import Board
 
@@ -136,7 +136,7 @@ class LoopPool:
     async def _open(self, name: str) -> tuple[AsyncConnection, bool]:
         """Open a connection. Return it, and whether it is direct rather than through a pooler such as PgBouncer."""
         async with AsyncExitStack() as on_failure:
-            connection = await drive_async(login(self._database, name), _dial)
+            connection = await _dial(full_address(self._database, name))
             on_failure.push_async_callback(connection.close)
             is_direct = bool(await _execute(connection, [pooling.set_if_direct(connection)]))
             if not is_direct:

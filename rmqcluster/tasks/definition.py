@@ -141,7 +141,7 @@ def read(text: str, source: str = "") -> list[Definition]:
     """
     place = f"{printable(source, 400)}: " if source else ""
     try:
-        tables = tomllib.loads(text.removeprefix("\ufeff"))
+        tables = tomllib.loads(text)
     except ValueError as error:
         advice = 'write [NAME] once, then KEY = VALUE; text, sizes and durations take straight quotes: "512MB"'
         raise ConfigurationError(f"{place}no TOML: {printable(str(error), 200)}; {advice}") from None

@@ -16,7 +16,7 @@ from psycopg_pool import ConnectionPool, PoolClosed, PoolTimeout
 
 from rmqcluster.tasks import pooling
 from rmqcluster.tasks.errors import DatabaseUnavailable
-from rmqcluster.tasks.storage.database import Connection, dial, execute, login, translated
+from rmqcluster.tasks.storage.database import Connection, dial, execute, translated
 from rmqcluster.tasks.storage.steps import Interval, Steps, T, drive, listed
 from rmqcluster.tasks.waiting import Board
 
@@ -125,7 +125,7 @@ class ThreadedPool:
     def _open(self, name: str) -> tuple[Connection, bool]:
         """Open a connection. Return it, and whether it is direct rather than through a pooler such as PgBouncer."""
         with ExitStack() as on_failure:
-            connection = on_failure.enter_context(closing(drive(login(self._database, name), dial)))
+            connection = on_failure.enter_context(closing(dial(self._database, name)))
             is_direct = bool(execute(connection, [pooling.set_if_direct(connection)]))
             if not is_direct:
                 connection.prepare_threshold = None

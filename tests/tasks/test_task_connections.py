@@ -4,14 +4,14 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict
 
 from rmqcluster.tasks.pooling import PoolState
-from rmqcluster.tasks.storage.database import login
+from rmqcluster.tasks.storage.database import full_address
 from rmqcluster.tasks.storage.steps import Statement
 
 
 @pytest.mark.parametrize(("hosts", "connect_seconds"), [("pg", 15), ("pg1,pg2", 5)])
 def test_an_applications_connection_outlasts_a_cut(hosts, connect_seconds):
     """TCP's back-off makes a cut of 8 s last 14 s. Trying another host is harmless, so that happens sooner."""
-    parameters = conninfo_to_dict(next(login(f"postgresql://app@{hosts}/tasks", "test")))
+    parameters = conninfo_to_dict(full_address(f"postgresql://app@{hosts}/tasks", "test"))
     idle, interval, count = (int(parameters[f"keepalives_{name}"]) for name in ("idle", "interval", "count"))
     assert (int(parameters["tcp_user_timeout"]), idle + interval * count) == (15_000, 15)
     assert int(parameters["connect_timeout"]) == connect_seconds

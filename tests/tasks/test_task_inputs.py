@@ -20,7 +20,7 @@ def now() -> datetime:
 
 
 def test_sizes_durations_and_any_case_are_stored_as_plain_values() -> None:
-    text = """\ufeff[report]\r
+    text = """[report]\r
         run = "report"
         memory_bytes = "1.5GB"
         wall_seconds = "30s"

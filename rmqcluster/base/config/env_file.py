@@ -3,10 +3,10 @@
 Values are literal, so a `$` expands nothing. If a name is assigned more than once, its last line wins.
 """
 
+import codecs
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from functools import partial
 from io import StringIO
 
 from rmqcluster.base.config import files
@@ -19,12 +19,6 @@ _LINE_END = re.compile(r"\r\n?|\n")
 # These are ignored at the start of a line. Concatenating files leaves byte order marks there, and copying from a
 # web page leaves the others.
 _INVISIBLE = "\ufeff\u200b\u200e\u2060"
-# dotenv's parser takes quadratic time over a run of spaces. So a long run is replaced with a placeholder: the
-# run's number in binary, written with control characters that also count as white space.
-_SPACES = re.compile(r"[^\S\n]+")
-_SPACES_MAX = 32
-_PLACEHOLDER = re.compile("\x1c[\x1d\x1e]+\x1f")
-_DIGITS = str.maketrans("01", "\x1d\x1e")
 _NAME = re.compile(r"[\w.\[\]/-]+")
 # Finds the variable that an unreadable line was probably meant to set, as in `setx NAME value`.
 _INTENDED_NAME = re.compile(r"""\W*(?:(?i:export|setx?|env|declare -x)[\s:]+["']?)?([A-Z][A-Z0-9_]*)(?!\w)""", re.ASCII)
@@ -74,12 +68,9 @@ class EnvFile:
 def parse(content: bytes, name: str) -> EnvFile:
     """Parse the `content` of the file `name`.
 
-    Raises ConfigurationError only for a NUL byte. Any other line that cannot be read becomes a `BadLine`.
+    Raises ConfigurationError if it is not UTF-8 text. A line that cannot be read becomes a `BadLine`.
     """
-    text = files.decode(content)
-    if "\0" in text:
-        raise ConfigurationError(f"{name} contains a NUL byte; save the file as UTF-8")
-    lines = (line.lstrip(_INVISIBLE) for line in _LINE_END.split(text))
+    lines = (line.lstrip(_INVISIBLE) for line in files.as_text(content, name).split("\n"))
     entries = list(_entries("\n".join(lines), 1))
     return EnvFile(
         tuple(entry for entry in entries if isinstance(entry, Assignment)),
@@ -92,13 +83,10 @@ def _entries(text: str, line_number: int) -> Iterator[Assignment | BadLine]:
     # This is imported here because most members have no .env, and need not keep the parser in memory.
     from dotenv.parser import parse_stream
 
-    shortened, restore_spaces = _shortened(text)
-    for binding in parse_stream(StringIO(shortened)):
-        source = restore_spaces(binding.original.string)
+    for binding in parse_stream(StringIO(text)):
+        source = binding.original.string
         key = binding.key
         value = binding.value
-        key = key and restore_spaces(key)
-        value = value and restore_spaces(value)
         statement = source.strip()
         first_line = line_number + source[: len(source) - len(source.lstrip())].count("\n")
         line_number += source.count("\n")
@@ -114,28 +102,12 @@ def _entries(text: str, line_number: int) -> Iterator[Assignment | BadLine]:
             # A bare name, as in `export NAME`, sets nothing and is allowed. Report only a mistyped assignment.
             if _INTENDED_NAME.match(key) and not re.fullmatch(r"\[?\w+\]?", key):
                 yield _bad_line(first_line, statement)
-        elif files.UNDECODABLE.search(key + value):
-            yield BadLine(first_line, key, "is not UTF-8 text; save the file as UTF-8")
         elif not _NAME.fullmatch(key):
             yield _bad_line(first_line, statement)
         else:
             raw_value = statement.partition("=")[2].strip()
             is_cut = bool(value) and raw_value != value and raw_value.startswith(value)
             yield Assignment(key, value, first_line, first_line + statement.count("\n"), is_cut)
-
-
-def _shortened(text: str) -> tuple[str, Callable[[str], str]]:
-    """Replace long runs of spaces with placeholders. Return that text, and a function that restores any part of it."""
-    runs: dict[str, str] = {}
-
-    def numbered(run: re.Match[str]) -> str:
-        if len(run[0]) <= _SPACES_MAX and "\x1c" not in run[0]:
-            return run[0]
-        number = f"\x1c{len(runs):b}\x1f".translate(_DIGITS)
-        runs[number] = run[0]
-        return number
-
-    return _SPACES.sub(numbered, text), partial(_PLACEHOLDER.sub, lambda number: runs[number[0]])
 
 
 def _bad_line(number: int, line: str) -> BadLine:
@@ -155,7 +127,7 @@ def with_values(content: bytes, name: str, wanted: Mapping[str, str]) -> bytes:
     before = parse(content, name)
     if before.bad_lines:
         raise ConfigurationError(f"{name}: line {before.bad_lines[0].number} {before.bad_lines[0].problem}")
-    text = files.decode(content)
+    text = files.decode(content, name)
     lines = _LINE.findall(text)
     line_ends = _LINE_END.findall(text)
     line_end = max(dict.fromkeys(line_ends), key=line_ends.count, default="\n")  # the file's most common one
@@ -171,7 +143,7 @@ def with_values(content: bytes, name: str, wanted: Mapping[str, str]) -> bytes:
     text = "".join(lines)
     if added and text and text[-1] not in "\r\n":
         text += line_end
-    changed = files.encode(text + added, content)
+    changed = (text + added).encode("utf-8-sig" if content.startswith(codecs.BOM_UTF8) else "utf-8")
     after = parse(changed, name)
     if after.bad_lines or after.values != {**before.values, **wanted}:
         raise ConfigurationError(f"{name} was not changed: {', '.join(wanted)} cannot be set in it; edit it by hand")

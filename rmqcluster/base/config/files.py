@@ -1,9 +1,9 @@
-"""Reads the text files that people write: in UTF-8, or in UTF-16 with a byte order mark, and with any line ends."""
+"""Reads the text files that people write: in UTF-8, with or without a byte order mark, and with any line ends."""
 
-import codecs
 import os
 import re
 import stat
+from encodings import utf_8_sig  # Python loads a codec on first use, when a supervisor may be unable to import.
 from pathlib import Path
 from typing import IO
 
@@ -11,16 +11,13 @@ from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError
 
 MIB = 1024 * 1024
-# Matches NUL, and the surrogates with which `decode` stands in for invalid bytes.
-UNDECODABLE = re.compile("[\0\ud800-\udfff]")
 
 
 def read_text(path: Path, limit_bytes: int = MIB, *, pipes: bool = False) -> str:
-    """Return the text of a file that is in UTF-8, or in UTF-16 with a byte order mark.
+    """Return the text of a UTF-8 file, without any byte order mark, and with line feeds as line ends.
 
-    The mark is removed, and every line ends with a line feed alone. With `pipes`, the path may be a named pipe, such as
-    `<(command)` makes; the call then waits for its writer. Raises ConfigurationError, which names the file and never
-    shows its content.
+    With `pipes`, the path may be a named pipe, such as `<(command)` makes; the call then waits for its writer. Raises
+    ConfigurationError, which names the file and never shows its content.
     """
     return as_text(read_bytes(path, limit_bytes, pipes=pipes), str(path))
 
@@ -56,45 +53,27 @@ def read_stream(stream: IO[bytes], name: str, limit_bytes: int = MIB) -> bytes:
     return content
 
 
-def as_text(content: bytes, name: str, *, replace: bool = False) -> str:
-    """Decode a file's content as `read_text` does. Raises ConfigurationError if it is not text.
+def as_text(content: bytes, name: str) -> str:
+    """Decode the content of the file `name` as `read_text` does. Raises ConfigurationError if it is not UTF-8 text."""
+    return re.sub(r"\r\n?", "\n", decode(content, name))
 
-    With `replace`, bytes that are not UTF-8 become U+FFFD. That suits formats in which only a comment can have them.
+
+def decode(content: bytes, name: str) -> str:
+    """Decode the content of the file `name`, and keep its line ends. Raises ConfigurationError if it is not UTF-8 text.
+
+    UTF-16 without a mark is valid UTF-8, but has NUL bytes. PowerShell's `>>` appends it to any file.
     """
-    text = re.sub(r"\r\n?", "\n", decode(content))
-    if replace:
-        text = re.sub("[\ud800-\udfff]", "\ufffd", text)
-    if match := UNDECODABLE.search(text):
-        line = text.count("\n", 0, match.start()) + 1
-        problem = "contains a NUL byte" if match[0] == "\0" else "is not UTF-8 text"
-        raise ConfigurationError(f"{printable(name, 400)}: line {line} {problem}; save the file as UTF-8")
-    return text
+    try:
+        text, _ = utf_8_sig.decode(content)
+    except UnicodeDecodeError as error:
+        line, problem = error.object.count(b"\n", 0, error.start) + 1, "is not UTF-8 text"
+    else:
+        if "\0" not in text:
+            return text
+        line, problem = text.count("\n", 0, text.index("\0")) + 1, "contains a NUL byte, so it may be in UTF-16"
+    raise ConfigurationError(f"{printable(name, 400)}: line {line} {problem}; save the file as UTF-8")
 
 
-def decode(content: bytes) -> str:
-    """Decode UTF-8 or UTF-16, and remove the byte order mark. Line ends stay as they are.
-
-    This never raises: whatever is not valid text becomes characters that match `UNDECODABLE`.
-    """
-    mark = _mark(content)
-    if mark in (b"", codecs.BOM_UTF8):
-        return content[len(mark) :].decode("utf-8", "surrogateescape")
-    # Asking for the codec by name would import a module, which a supervisor cannot do once it has given up root.
-    decoder = codecs.utf_16_le_decode if mark == codecs.BOM_UTF16_LE else codecs.utf_16_be_decode
-    text, consumed = decoder(content[2:], "surrogatepass", False)
-    return text if consumed == len(content) - 2 else f"{text}\udcff"
-
-
-def encode(text: str, like: bytes) -> bytes:
-    """Reverse `decode`: encode a text with the same encoding and byte order mark as the content `like`."""
-    mark = _mark(like)
-    if mark in (b"", codecs.BOM_UTF8):
-        return mark + text.encode("utf-8", "surrogateescape")
-    encoder = codecs.utf_16_le_encode if mark == codecs.BOM_UTF16_LE else codecs.utf_16_be_encode
-    return mark + encoder(text, "surrogatepass")[0]
-
-
-def _mark(content: bytes) -> bytes:
-    """Return the byte order mark with which the content begins, or no bytes if it has none."""
-    marks = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-    return next((mark for mark in marks if content.startswith(mark)), b"")
+def searchable(content: bytes) -> str:
+    """Return a text in which to look for ASCII words, whatever the content is. Never take a value from it."""
+    return utf_8_sig.decode(content, "ignore")[0].replace("\0", "")

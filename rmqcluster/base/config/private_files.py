@@ -65,7 +65,7 @@ def kind(path: Path) -> Private | None:
         head = file.read(HEAD_BYTES)
         file.seek(max(len(head), os.fstat(file.fileno()).st_size - TAIL_BYTES))
         content = head + file.read(TAIL_BYTES)
-    text = files.decode(content)
+    text = files.searchable(content)
     names = {path.name.lower(), path.resolve().name.lower()}
     if BACKUP_TRAILER.search(content[-200:]) or _is_dump(text, names):
         return Private.BACKUP

@@ -4,6 +4,7 @@
 """
 
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from rmqcluster.errors import ConfigurationError
 
 SHOWN_MAX = 80  # how many characters of an invalid value a message shows
 BAD_LINES_SHOWN = 10
+_OUR_VARIABLE = re.compile(r"^\W*(?:export\s+)?(?:STACK|(?:RMQCLUSTER|RABBITMQ|REDIS)_\w+)\s*=", re.MULTILINE)
 TYPOGRAPHIC_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e"
 
 
@@ -39,6 +41,7 @@ class Reader:
         self.warnings: list[str] = []
         self.lenient = lenient
         self.skipped = ""  # why `.env` was ignored, if it is unreadable and the environment has our settings
+        self.lost = ""  # why `.env` cannot be decoded, if it seems to have our settings; also among the problems
         self._bad_lines: dict[str, str] = {}  # the problem of each bad line, by variable, until that is read
         from_file = self._read_dotenv(dotenv_path, environ, strict) if dotenv_path is not None else {}
         # The text of every variable that is set, whether we know it or not. This includes secrets.
@@ -135,10 +138,14 @@ class Reader:
         # virtual environment.
         if not os.path.exists(path) or (not strict and os.path.isdir(path)):  # noqa: PTH110, PTH112
             return {}
+        content = b""
         try:
-            parsed = env_file.parse(files.read_bytes(path, env_file.BYTES_MAX), str(path))
+            content = files.read_bytes(path, env_file.BYTES_MAX)
+            parsed = env_file.parse(content, str(path))
         except ConfigurationError as error:
-            if strict or not any(name.startswith("RMQCLUSTER_") for name in environ):
+            if _OUR_VARIABLE.search(files.searchable(content)):
+                self.lost = str(error)
+            if strict or self.lost or not any(name.startswith("RMQCLUSTER_") for name in environ):
                 self.problems.append(str(error))
             else:
                 self.skipped = str(error)

@@ -172,7 +172,7 @@ def _file_problems(path: Path, agreeing: Mapping[str, set[str]]) -> Iterator[str
     are the operator's own shell variables.
     """
     try:
-        content = files.as_text(files.read_bytes(path), str(path), replace=True) if path.is_file() else ""
+        content = files.read_text(path) if path.is_file() else ""
     except ConfigurationError as error:
         yield str(error)
         return

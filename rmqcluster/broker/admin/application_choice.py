@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence, Set
 from typing import Any
 
 from rmqcluster.base.config.applications import applications_of, with_applications
-from rmqcluster.base.config.secrets import cleaned, verbatim
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.base.config.signatures import signer
 from rmqcluster.broker.definitions import applied, rows
@@ -67,11 +66,12 @@ class ApplicationChoice:
 
 
 def as_request(applications: Sequence[Account] | None) -> dict[str, Any]:
-    """Return the fields of a request that has these accounts, with both spellings of each password."""
+    """Return the fields of a request that has these accounts."""
     if applications is None:
         return {}
     passwords = ((account, account.password.value) for account in applications)
-    return {"applications": [[account.name, account.vhost, text, verbatim(text)] for account, text in passwords]}
+    # Rolling update from 0.18.2: it expects the password twice.
+    return {"applications": [[account.name, account.vhost, text, text] for account, text in passwords]}
 
 
 def from_request(request: Mapping[str, Any]) -> tuple[Account, ...] | None:
@@ -79,6 +79,6 @@ def from_request(request: Mapping[str, Any]) -> tuple[Account, ...] | None:
     if "applications" not in request:
         return None
     return tuple(
-        Account(name, Secret(cleaned(password, as_in_file)), Rights.APPLICATION, vhost)
-        for name, vhost, password, as_in_file in request["applications"]
+        Account(name, Secret(password), Rights.APPLICATION, vhost)
+        for name, vhost, password, *_ in request["applications"]
     )

@@ -3,14 +3,11 @@
 The *record* is the global parameter that says what was provisioned last; see `provision.py`.
 """
 
-import base64
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from rmqcluster.base.config.secrets import verbatim
-from rmqcluster.base.config.settings import Account, Secret, Settings
-from rmqcluster.broker.account import password_hash
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.broker.admin import discards
 from rmqcluster.broker.admin.discards import Discard, QueueCounter
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
@@ -123,11 +120,9 @@ def compared(
     An earlier release recorded only a stamp. If that equals `own_stamp`, exactly this source was provisioned, so no row
     counts as edited.
     """
-    hashes = {row["name"]: str(row.get("password_hash")) for row in broker.definitions["users"]}
-    accounts = tuple(_as_stored(account, hashes.get(account.name, "")) for account in settings.accounts)
     definitions = complete(source.definitions)
     record = broker.parameter(PARAMETER)
-    wanted = wanted_rows.wanted(replace(settings, accounts=accounts), definitions, source.quorum_vhosts)
+    wanted = wanted_rows.wanted(settings, definitions, source.quorum_vhosts)
     history = wanted_rows.history(record, wanted if record.get("stamp") == own_stamp else None)
     return Compared(broker, source, wanted, history, compare(wanted, broker, history))
 
@@ -151,15 +146,3 @@ def distrusted(recorded: Compared, own: Compared) -> Compared:
         for difference in recorded.differences
     ]
     return replace(recorded, differences=differences, is_trusted=False)
-
-
-def _as_stored(account: Account, stored: str) -> Account:
-    """Return the account with the spelling of its password that matches the `stored` hash.
-
-    The cluster may store the password with the byte order mark or carriage return of its file. That spelling is kept:
-    an account has only one password, and applications that read the file unchanged would be locked out by the trimmed
-    one.
-    """
-    untrimmed = Secret(verbatim(account.password.value))
-    is_stored = password_hash(untrimmed, base64.b64decode(stored)[:4]) == stored
-    return replace(account, password=untrimmed) if is_stored else account

@@ -15,7 +15,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.base.config.secrets import spellings
 from rmqcluster.base.config.settings import Rights, Secret, Settings, TlsSettings
 from rmqcluster.base.config.tls_context import ReloadingContext, client_context
 from rmqcluster.base.timed_http import resolved
@@ -142,7 +141,7 @@ class LoginChecker:
             key=lambda account: (account.name not in loopback_users, account.rights is not Rights.APPLICATION)
         )
         for account in accounts:
-            if usable := self._usable(account.name, map(Secret, spellings(account.password.value)), stored):
+            if usable := self._usable(account.name, [account.password], stored):
                 return usable
         return None
 

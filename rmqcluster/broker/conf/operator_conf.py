@@ -8,7 +8,6 @@ These rules were measured on RabbitMQ 3.10.8. Later versions also accept values 
 several lines between triple quotes.
 """
 
-import codecs
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -140,19 +139,17 @@ def read_text(file: Path) -> str:
 def cleaned(file: Path, content: bytes) -> str:
     """Convert a file's content to what RabbitMQ can read: UTF-8, without a byte order mark, and with line feeds.
 
-    The result has one character for each byte (see `ENCODING`). Bytes that are not valid UTF-8 are kept, because
-    RabbitMQ accepts them in comments. Raises ConfigurationError, which names the file, if the content is not text.
+    The result has one character for each byte (see `ENCODING`). Raises ConfigurationError, which names the file, if the
+    content is not UTF-8 text.
     """
-    text = files.decode(content)
-    if "\0" in text or content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        text = files.as_text(content, str(file))
+    text = files.decode(content, str(file))
     if "\n" not in text:
         text = text.replace("\r", "\n")
-    return text.encode("utf-8", "surrogateescape").decode(ENCODING)
+    return text.encode().decode(ENCODING)
 
 
 def needs_cleaning(file: Path) -> bool:
-    """Tell whether the file exists, and was saved with an encoding or line endings that RabbitMQ cannot read."""
+    """Tell whether the file exists, and was saved with a byte order mark or line ends that RabbitMQ cannot read."""
     return file.is_file() and read_text(file).encode(ENCODING) != files.read_bytes(file)
 
 

@@ -11,7 +11,6 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from rmqcluster.base.config.derived import keyed_hash
-from rmqcluster.base.config.secrets import verbatim
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_USER, monitor_password, password_hash
 from rmqcluster.broker.definitions import hashing, leftovers
@@ -164,7 +163,7 @@ def as_recorded(settings: Settings) -> Settings:
 def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
     """Return a hash of all that should be provisioned. It changes with any password, but reveals none."""
     accounts = [
-        [account.name, account.rights, keyed_hash(settings.cookie, "account password", _as_in_its_file(account))]
+        [account.name, account.rights, keyed_hash(settings.cookie, "account password", account.password.value.encode())]
         for account in settings.accounts
     ]
     written = hashing.as_written(definitions)
@@ -173,15 +172,6 @@ def wanted_stamp(settings: Settings, definitions: Definitions | None) -> str:
     content["permissions"] = _permissions(settings.accounts, definitions)
     canonical = json.dumps(content, sort_keys=True, separators=(",", ":")).encode()
     return keyed_hash(settings.cookie, "provisioning stamp", hashlib.sha256(canonical).digest())[:32]
-
-
-def _as_in_its_file(account: Account) -> bytes:
-    """Return the account's password as its file has it, with any carriage return.
-
-    Earlier releases compute the stamp from the same bytes. And if the file is saved without that carriage return, the
-    stamp changes, so the cluster is provisioned again.
-    """
-    return verbatim(account.password.value).encode()
 
 
 def with_hash(user: Mapping[str, object]) -> dict[str, object]:

@@ -96,8 +96,9 @@ def read(path: Path, vhost: str = SHIPPED_VHOST) -> tuple[Definitions | None, li
     try:
         definitions, problems = _examined(parse_json(text), vhost)
     except json.JSONDecodeError as error:
+        advice = "Correct it; JSON has no comments or trailing commas" if text.strip() else "The file is empty; fill it"
         raise ConfigurationError(
-            f"{path}: not JSON, line {error.lineno} column {error.colno}: {error.msg}. Correct it."
+            f"{path}: not JSON, line {error.lineno} column {error.colno}: {error.msg}. {advice}."
         ) from error
     except ValueError as error:
         definitions = None

@@ -104,7 +104,7 @@ def apply(
         new_definitions = of_tables(imported_tables(modules, env_file), ", ".join(modules) or "the installed apps")
     else:
         name = _name_of(file)
-        new_definitions = read(files.as_text(files.read_stream(file, name), name, replace=True), name)
+        new_definitions = read(files.as_text(files.read_stream(file, name), name), name)
     with opened(session) as tasks:
         project_plan = None if project is None else tasks.plan_deploy(new_definitions, project)
         differences = project_plan.differences if project_plan else tasks.differences(new_definitions)

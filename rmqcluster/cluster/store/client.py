@@ -1,8 +1,7 @@
 """Creates redis-py clients with our credentials, TLS and Sentinel settings, and with a timeout on every wait.
 
-No command is retried here, because the caller's next round is the retry. Only a refused login may get a second try
-(`_log_in`). redis-py closes a connection that timed out, so a late reply can never be mistaken for the reply to another
-command.
+No command is retried here, because the caller's next round is the retry. redis-py closes a connection that timed out,
+so a late reply can never be mistaken for the reply to another command.
 """
 
 import socket
@@ -14,11 +13,11 @@ from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
-from redis.credentials import CredentialProvider, UsernamePasswordCredentialProvider
+from redis.credentials import CredentialProvider
 from redis.retry import Retry
 from redis.sentinel import Sentinel, SentinelConnectionPool, SentinelManagedConnection
 
-from rmqcluster.base.config.secrets import read_secret_file, verbatim
+from rmqcluster.base.config.secrets import read_secret_file
 from rmqcluster.base.config.settings import Settings, TlsSettings
 from rmqcluster.base.config.tls_context import ReloadingContext, client_context
 from rmqcluster.base.timed_http import connect_to_first, resolved
@@ -118,26 +117,6 @@ def _shared_context(ca: Path) -> ReloadingContext:
     return ReloadingContext(client_context, TlsSettings(ca=ca))
 
 
-def _log_in(connection: Any) -> None:
-    """Log in on a new connection. If that is refused, try the password exactly as its file has it.
-
-    We strip a byte order mark and a carriage return from the file, but Redis may have been configured with them.
-    """
-    login = connection.credential_provider
-    try:
-        connection.on_connect()
-    except redis.AuthenticationError:
-        user, password = login.get_credentials() if isinstance(login, FreshLogin) else ("", "")
-        if verbatim(password) == password:
-            raise
-        connection.disconnect()
-        connection.credential_provider = UsernamePasswordCredentialProvider(user, verbatim(password))
-        try:
-            connection.connect()
-        finally:
-            connection.credential_provider = login
-
-
 def reply_seconds(settings: Settings) -> float:
     """Return the timeout for one reply of Redis: half the heartbeat interval, and at most 2.5 s."""
     return min(settings.policy.heartbeat_seconds / 2, REPLY_SECONDS_MAX)
@@ -210,7 +189,7 @@ def _options(address: Address, name: str, seconds: float, connect_seconds: float
     if address.find_host:
         options["find_host"] = address.find_host
     if address.login:
-        options |= {"credential_provider": FreshLogin(address.login), "redis_connect_func": _log_in}
+        options["credential_provider"] = FreshLogin(address.login)
     if address.tls and address.only_ca is None:
         options |= {"ssl_cert_reqs": "required", "ssl_check_hostname": True, **address.tls_files}
     return options

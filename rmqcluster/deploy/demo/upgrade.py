@@ -10,8 +10,10 @@ from dataclasses import replace
 from typing import Any
 
 from rmqcluster.base.atomic import write_file
+from rmqcluster.base.config.files import read_text
 from rmqcluster.base.config.table import SCHEDULER_ADDRESS
 from rmqcluster.base.strict_json import parse_json
+from rmqcluster.broker.definitions.reading import FILE_BYTES_MAX
 from rmqcluster.deploy.demo import layout, state
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import DemoState
@@ -45,7 +47,7 @@ def _add_accounts_and_tasks(demo: DemoState, owner: Owner) -> DemoState:
     """Add the missing default definitions, a metrics port, and the missing secrets."""
     file = demo.directory / "definitions.json"
     try:
-        merged = _merged(parse_json(file.read_bytes()), parse_json(layout.shipped(file.name)))
+        merged = _merged(parse_json(read_text(file, FILE_BYTES_MAX)), parse_json(layout.shipped(file.name)))
     except (OSError, ValueError, TypeError, AttributeError) as error:
         raise ConfigurationError(f"{file} cannot be read as definitions ({error}). Correct it.") from error
     write_file(file, f"{json.dumps(merged, indent=1)}\n".encode(), 0o644, (owner.uid, owner.gid))

@@ -123,16 +123,24 @@ def observe(path: Path, environ: Mapping[str, str]) -> Directory:
     """Read the facts about the directory `path` from its files and from the environment."""
     dotenv = path / DOTENV
     env_file = path / (environ.get("ENV_FILE") or DOTENV)
-    file_values = Reader({}, env_file, lenient=True).values
+    file_values = _variables({}, env_file)
     # Other programs have a variable ENV_FILE too, so only a file with an Erlang cookie counts.
     has_other_env_file = (
         bool(file_values.keys() & set(table.ERLANG_COOKIE.names)) and env_file.resolve() != dotenv.resolve()
     )
-    settings = Reader(environ, dotenv, lenient=True).values
+    settings = _variables(environ, dotenv)
     stack = file_values.get("STACK") or DEFAULT_STACK
     # The line counts even if it is malformed, because a typo must not redirect a command to another cluster.
     is_of_hosts = dotenv.is_file() and _HOSTS_LINE.search(_text_of(dotenv)) is not None
     return Directory(path, _has_stack_file(path), settings, stack, has_other_env_file, dotenv.is_file(), is_of_hosts)
+
+
+def _variables(environ: Mapping[str, str], file: Path) -> dict[str, str]:
+    """Return the variables of the environment and the file. Raises ConfigurationError if ours in it are unreadable."""
+    reader = Reader(environ, file, lenient=True)
+    if reader.lost:  # Going on without them could choose another cluster.
+        raise ConfigurationError(reader.lost)
+    return reader.values
 
 
 def _has_stack_file(path: Path) -> bool:
@@ -164,7 +172,7 @@ def _text_of(file: Path) -> str:
     """Return the text of the file, or "" if it cannot be read."""
     try:
         # Decode leniently, because one invalid byte must not make the command choose another cluster.
-        return files.decode(files.read_bytes(file))
+        return files.searchable(files.read_bytes(file))
     except ConfigurationError:
         return ""
 

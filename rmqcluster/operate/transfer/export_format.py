@@ -6,7 +6,6 @@ So is any body that is longer than TEXT_BYTES_MAX.
 """
 
 import base64
-import codecs
 import json
 import math
 import struct
@@ -15,9 +14,10 @@ from contextlib import suppress
 from itertools import count
 from typing import Any
 
+from rmqcluster.base.config import files
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
-from rmqcluster.errors import OperationRefused
+from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.operate.transfer.content import (
     FIELD_TYPES,
     PROPERTIES,
@@ -167,8 +167,8 @@ def _value_to_json(tag: bytes, raw: bytes, depth: int) -> object:
 def _document(line: bytes) -> dict[str, Any] | None:
     """Parse a line into a JSON object, or return None if it is blank. Raises ValueError, with advice."""
     try:
-        text = line.removeprefix(codecs.BOM_UTF8).decode()
-    except UnicodeDecodeError:
+        text = files.decode(line, "")
+    except ConfigurationError:
         raise ValueError("it is not UTF-8; unpack the file, or save it as UTF-8") from None
     if text.isspace():
         return None

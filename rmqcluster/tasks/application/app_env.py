@@ -53,7 +53,7 @@ def parse(content: bytes, name: str) -> dict[str, str]:
     # The parser silently skips a word on a line of its own, which may be the rest of a value. Report such lines.
     problems = {
         number: "is not NAME=value; fix or remove it"
-        for number, line in enumerate(re.split(r"\r\n?|\n", files.decode(content)), 1)
+        for number, line in enumerate(files.as_text(content, name).split("\n"), 1)
         if number not in assigned and re.match(r"[^#]*\w", line)
     }
     problems |= {line.number: line.problem for line in parsed.bad_lines}

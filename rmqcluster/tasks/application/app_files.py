@@ -36,7 +36,7 @@ def _lines(file: Path, tasks_extra: Sequence[str], above: tuple[str, ...]) -> It
     real = os.path.realpath(file)
     if real in above:
         raise ConfigurationError(f"{_shown(file)} includes itself; remove that line")
-    text = files.as_text(files.read_bytes(file), str(file), replace=True)
+    text = files.read_text(file)
     joined = "\n".join(_COMMENT.sub("", line).rstrip() for line in text.split("\n")).replace("\\\n", " ")
     for line in (" ".join(raw_line.split()) for raw_line in joined.split("\n")):
         included = _INCLUDE.fullmatch(line)

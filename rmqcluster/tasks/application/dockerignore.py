@@ -71,7 +71,7 @@ def lines(file: Path) -> Iterator[tuple[str, str]]:
 
     A missing file has no lines. Raises ConfigurationError if the file cannot be read.
     """
-    text = files.as_text(files.read_bytes(file), str(file), replace=True) if os.path.lexists(file) else ""
+    text = files.read_text(file) if os.path.lexists(file) else ""
     for number, line in enumerate(text.split("\n"), 1):
         if line.strip() and not line.startswith("#"):
             yield f"{printable(str(file), 400)}, line {number}", line.strip()

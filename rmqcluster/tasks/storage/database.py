@@ -4,6 +4,7 @@ Throughout, `where` is a PostgreSQL URL or connection string, and `name` is the 
 """
 
 import json
+import logging
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
@@ -18,12 +19,14 @@ from psycopg.rows import namedtuple_row
 
 from rmqcluster.base.config import table
 from rmqcluster.base.config.parse import has_cut_password
-from rmqcluster.base.config.secrets import cleaned, spellings, verbatim
+from rmqcluster.base.config.secrets import marks_warning
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.errors import ConfigurationError, RmqclusterError
 from rmqcluster.tasks.errors import DatabaseUnavailable, TablesMissing
 from rmqcluster.tasks.storage.schema import CREATE_SIDE_TABLES, LOCK, MIGRATIONS, TABLES, revisions
-from rmqcluster.tasks.storage.steps import Bracket, Statement, Steps, bracketed, drive
+from rmqcluster.tasks.storage.steps import Bracket, Statement, bracketed, drive
+
+log = logging.getLogger("rmqcluster.tasks")
 
 # libpq's settings for a scheduler. They notice a dead host within seconds, whether or not data is in flight. A
 # leader that is cut off from PostgreSQL must let go of its inbox queue soon, and loses nothing by connecting
@@ -73,11 +76,8 @@ def configured_database(environ: Mapping[str, str] = os.environ, dotenv: Path | 
         )
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
-    if url is not None:
-        return str(address)
-    if password is not None and len(spellings(password.value)) > 1:
-        # Remember the password as its file has it, too, so that `login` can try both.
-        return cleaned(address, make_conninfo(address, password=verbatim(password.value)))
+    if url is None and (warning := marks_warning(reader.file_of(table.POSTGRES_PASSWORD))):
+        log.warning("%s", warning)
     return address
 
 
@@ -105,34 +105,19 @@ def connect(where: str, name: str) -> Connection:
     address, and DatabaseUnavailable if the connection fails.
     """
     with ExitStack() as on_failure, translated():
-        connection: Connection = on_failure.enter_context(closing(drive(login(where, name, NETWORK), dial)))
+        connection: Connection = on_failure.enter_context(closing(dial(where, name, NETWORK)))
         connection.execute("; ".join(f"set {setting} = '{value}'" for setting, value in TIMEOUTS.items()))
         on_failure.pop_all()
     return connection
 
 
-def login(where: str, name: str, network: Mapping[str, Any] = CLIENT_NETWORK) -> Steps[Any]:
-    """Yield each connection string to try, and return the connection that the driver sends back for it.
-
-    Drive it with `dial`, or with an asyncio counterpart. There is a second string if the password came from a file with
-    a byte order mark or a carriage return, which the server may have stored as part of the password.
-    """
-    first, *others = spellings(where)
-    try:
-        return (yield _address(first, name, network))
-    except DatabaseUnavailable as error:
-        if not others or isinstance(error.__cause__, psycopg.errors.ConnectionTimeout):
-            raise
-    return (yield _address(others[0], name, network))
-
-
-def dial(address: str) -> Connection:
+def dial(where: str, name: str, network: Mapping[str, Any] = CLIENT_NETWORK) -> Connection:
     """Open a connection in autocommit mode, whose rows are named tuples. Raises DatabaseUnavailable."""
     with translated():
-        return psycopg.connect(address, autocommit=True, row_factory=namedtuple_row)
+        return psycopg.connect(full_address(where, name, network), autocommit=True, row_factory=namedtuple_row)
 
 
-def _address(where: str, name: str, network: Mapping[str, Any]) -> str:
+def full_address(where: str, name: str, network: Mapping[str, Any] = CLIENT_NETWORK) -> str:
     """Build the full connection string. Raises ConfigurationError, without showing the password, if `where` is
     invalid.
     """

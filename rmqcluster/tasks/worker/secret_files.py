@@ -5,7 +5,9 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
+from rmqcluster.base.config import files
 from rmqcluster.base.text import printable
+from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.protocol.functions import SECRET
 from rmqcluster.tasks.protocol.messages import LIST_MAX
 from rmqcluster.tasks.worker.refusals import NotAllowed, NotHere
@@ -44,7 +46,9 @@ def read_secret(directory: Path | None, name: str) -> str:
         raise NotHere(f"this worker has no secret {name} ({error.strerror})") from None
     if len(content) > SECRET_BYTES_MAX:
         raise NotAllowed(f"the secret {name} is larger than {SECRET_BYTES_MAX} bytes; mount it as a file instead")
-    with suppress(UnicodeDecodeError):
-        if b"\0" not in content:
-            return content.decode("utf-8-sig").removesuffix("\n").removesuffix("\r")
-    raise NotAllowed(f"the secret {name} is no UTF-8 text; save it as UTF-8, or in Base64 if it is binary")
+    try:
+        return files.decode(content, name).removesuffix("\n").removesuffix("\r")
+    except ConfigurationError:
+        raise NotAllowed(
+            f"the secret {name} is no UTF-8 text; save it as UTF-8, or in Base64 if it is binary"
+        ) from None

@@ -6,13 +6,13 @@ from rmqcluster.base.config.load import load
 from rmqcluster.client.servers import configured
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.operate.migration.addresses import api_address
-from rmqcluster.tasks.storage.database import login
+from rmqcluster.tasks.storage.database import full_address
 
 READERS = {
     "amqp": lambda url: configured({"RMQCLUSTER_SERVERS": url}, None),
     "dns+amqps": lambda url: configured({"RMQCLUSTER_SERVERS": url}, None),
     "redis": lambda url: load({"REDIS_URL": url}, None, role="client"),
-    "postgresql": lambda url: next(login(url, "test")),
+    "postgresql": lambda url: full_address(url, "test"),
     "https": api_address,
 }
 

@@ -1,6 +1,5 @@
 """`.env` as people save and type it: read, edited, and shared with an application."""
 
-import codecs
 import os
 import random
 import stat
@@ -9,19 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.base.config import env_file, files
+from rmqcluster.base.config import env_file
 from rmqcluster.client import configured
 from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.errors import ConfigurationError
 from tests.base.config.config_rig import accepted, refused
 
 SEEDS = range(30)
-ENCODINGS = [
-    (b"", "utf-8"),
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-]
 CHARACTERS = "ab1 #$='\"\\\n\t/é€\u2028"
 
 
@@ -42,8 +35,8 @@ def any_line(chance: random.Random, name: str, value: str) -> str:
 def any_file(chance: random.Random) -> tuple[bytes, dict[str, str]]:
     pairs = [(f"N{chance.randrange(8)}", any_value(chance)) for _ in range(chance.randrange(8))]
     text = "\n".join(any_line(chance, *pair) for pair in pairs) + chance.choice(("", "\n", "\n\n"))
-    mark, encoding = chance.choice(ENCODINGS)
-    return mark + text.replace("\n", chance.choice(("\n", "\r\n", "\r"))).encode(encoding), dict(pairs)
+    encoding = chance.choice(("utf-8", "utf-8-sig"))
+    return text.replace("\n", chance.choice(("\n", "\r\n", "\r"))).encode(encoding), dict(pairs)
 
 
 @pytest.fixture
@@ -73,7 +66,7 @@ def test_an_edit_changes_its_variables_and_nothing_else(seed: int):
         assert env_file.parse(changed, ".env").values == values | wanted, content
         assert env_file.with_values(changed, ".env", wanted) == changed
         assert wanted.keys() & values.keys() or changed.startswith(content)
-        assert files.decode(changed).count("# a note") == files.decode(content).count("# a note")
+        assert changed.count(b"# a note") == content.count(b"# a note")
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -112,7 +105,7 @@ def test_a_line_that_is_no_assignment_is_named(path: Path, line: str, role: str)
 
 
 def test_what_editors_and_shell_scripts_leave_behind(path: Path):
-    path.write_bytes(b"# Gr\xf6\xdfe\r\nA=1\r\nexport A\r\n\xef\xbb\xbfB=2\r\n")
+    path.write_bytes(b"# Gr\xc3\xb6\xc3\x9fe\r\nA=1\r\nexport A\r\n\xef\xbb\xbfB=2\r\n")
     assert environment.read(path, {}) == {"A": "1", "B": "2"}
     path.write_bytes(b"A=1\nB=gr\xf6\xdfe\n")
     assert "line 2 is not UTF-8" in refused({}, path)
@@ -134,7 +127,7 @@ def test_the_limit_is_stated(path: Path):
     assert "larger than 256 KiB" in refused({}, path)
 
 
-@pytest.mark.parametrize("other", [b"just words", b"REDIS_URL: x", b"NAME=gr\xf6\xdfe", b'TITLE="open', b"[section]"])
+@pytest.mark.parametrize("other", [b"just words", b"REDIS_URL: x", b'TITLE="open', b"[section]"])
 def test_an_applications_own_lines_do_not_stop_the_library(path: Path, other: bytes):
     path.write_bytes(other + b'\nRMQCLUSTER_SERVERS="amqp://a"\n')
     assert [one.host for one in configured({}, path).listed] == ["a"]
@@ -145,6 +138,15 @@ def test_a_bad_line_of_the_librarys_own_does_unless_the_environment_has_the_sett
     with pytest.raises(ConfigurationError, match=r"^RMQCLUSTER_SERVERS: .* line 2 is not"):
         configured({}, path)
     assert configured({"RMQCLUSTER_SERVERS": "amqp://b"}, path).listed[0].host == "b"
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
+def test_a_file_in_another_encoding_is_skipped_only_if_it_has_none_of_our_settings(path: Path, encoding: str):
+    path.write_text("TITLE=café\n", encoding)
+    assert configured({"RMQCLUSTER_SERVERS": "amqp://b"}, path).listed[0].host == "b"
+    path.write_text("RMQCLUSTER_VHOST=shop # café\n", encoding)
+    with pytest.raises(ConfigurationError, match="line 1 is not UTF-8 text; save the file as UTF-8"):
+        configured({"RMQCLUSTER_SERVERS": "amqp://b"}, path)
 
 
 def test_a_directory_is_no_env_file(path: Path):
@@ -167,12 +169,11 @@ def test_an_unreadable_file_stops_the_library_only_without_settings_in_the_envir
 @pytest.mark.parametrize(
     ("before", "after"),
     [
-        (b"\xef\xbb\xbfexport N = '3' # gr\xf6\xdfe\r\nB=1", b"\xef\xbb\xbfexport N = '5' # gr\xf6\xdfe\r\nB=1"),
+        (b"\xef\xbb\xbfexport N = '3' # caf\xc3\xa9\r\nB=1", b"\xef\xbb\xbfexport N = '5' # caf\xc3\xa9\r\nB=1"),
         (b"#N=3\r\nB=1", b"#N=3\r\nB=1\r\nN=5\r\n"),
         (b"N=1\n\nN=3  # why\n", b"N=1\n\nN=5  # why\n"),
         (b"N= # why\n", b"N='5' # why\n"),
         (b"N='a\nb'\nB='\nN=3\n'\n", b"N='5'\nB='\nN=3\n'\n"),
-        ("N=3\r\n".encode("utf-16"), "N=5\r\n".encode("utf-16")),
     ],
 )
 def test_set_value_keeps_everything_else(path: Path, before: bytes, after: bytes):
@@ -200,14 +201,14 @@ def test_editors_at_the_same_time_lose_nothing(path: Path):
     assert environment.read(path, {}) == wanted
 
 
-@pytest.mark.parametrize(("mark", "encoding"), ENCODINGS)
-def test_missing_secrets_are_filled_in_where_they_stand(path: Path, mark: bytes, encoding: str):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_missing_secrets_are_filled_in_where_they_stand(path: Path, encoding: str):
     text = "export A_PASS={} # first\r\nB_PASS={}\r\nOWN='a\u2028b'\r\n"
-    path.write_bytes(mark + text.format("", '""').encode(encoding))
+    path.write_bytes(text.format("", '""').encode(encoding))
     environment.complete(path, ["A_PASS", "B_PASS"])
     values = environment.read(path, {})
 
-    assert path.read_bytes() == mark + text.format(f"'{values['A_PASS']}'", f'"{values["B_PASS"]}"').encode(encoding)
+    assert path.read_bytes() == text.format(f"'{values['A_PASS']}'", f'"{values["B_PASS"]}"').encode(encoding)
     assert environment.read_with_warnings(path, {})[1] == []
     assert len(values["A_PASS"]) == len(values["B_PASS"]) == 32
 
@@ -216,13 +217,3 @@ def test_a_secret_in_the_file_is_never_replaced(path: Path):
     path.write_text("A_PASS=in-use\n")
     assert environment.complete(path, ["A_PASS"]) == []
     assert path.read_text() == "A_PASS=in-use\n"
-
-
-@pytest.mark.parametrize("space", [" ", "\t", "\xa0", "\x1c"], ids=ascii)
-def test_a_long_run_of_spaces_is_read_at_once_and_kept(space):
-    run = space * 300_000  # in quadratic time, it would outlast pytest's timeout
-    content = f"A=x{run}y\nB=x{run}\nC='{run}'{run}# c\n".encode()
-
-    edited = env_file.with_values(content, ".env", {"B": "2"})
-
-    assert env_file.parse(edited, ".env").values == {"A": f"x{run}y", "B": "2", "C": run}

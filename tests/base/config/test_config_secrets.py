@@ -56,7 +56,7 @@ def test_unusable_content_is_named(secret_file: Path, content: bytes, words: str
     with pytest.raises(ConfigurationError) as caught:
         load_password(secret_file)
 
-    assert str(caught.value).startswith(f"REDIS_PASS: REDIS_PASS_FILE: {secret_file} ")
+    assert str(caught.value).startswith(f"REDIS_PASS: REDIS_PASS_FILE: {secret_file}")
     assert words in str(caught.value)
     assert CANARY.decode() not in str(caught.value)
 

@@ -20,8 +20,8 @@ from tests.support.broker_rig import REPOSITORY, rigs
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
 
 
-def test_a_stored_password_stays_until_its_file_is_saved_anew(tmp_path: Path) -> None:
-    """A new account gets the password alone. The client logs in to both with the same file."""
+def test_a_password_that_was_stored_with_its_files_marks_is_stored_without_them(tmp_path: Path) -> None:
+    """Up to 0.18.2, such an account kept the marks, and they were part of the stamp."""
     file, definitions = tmp_path / "secret", load(REPOSITORY / "definitions.json")
     file.write_bytes(b"\xef\xbb\xbfpw\r\n")
     longer, from_file = "\ufeffpw\r", read_secret_file(file)[0]
@@ -44,17 +44,13 @@ def test_a_stored_password_stays_until_its_file_is_saved_anew(tmp_path: Path) ->
             servers = configured({"RMQCLUSTER_SERVERS": url, "RMQCLUSTER_PASSWORD_FILE": str(file)}, None)
             through_any(servers, lambda channel: channel.basic_qos(), "no login")
 
-        assert provision(old=longer) == provision(old=from_file)
-        provision(old=from_file, new=from_file, other="another")
+        old_stamp = provision(old=longer)
         log_in("old", longer)
-        log_in("new", "pw")
-        for name in ("old", "new") * 5:
-            with_the_file(name)
-        for name in ("old", "new"):
-            account = Account(name, Secret(from_file), Rights.ADMINISTRATOR)
-            RoundTrip("127.0.0.1", rig.settings.amqp_port, "/fog", account).check()
         with pytest.raises(Refused):
-            with_the_file("other")
+            with_the_file("old")
 
-        provision(old="pw")
+        assert provision(old=from_file) != old_stamp  # so the lease holder provisions by itself
         log_in("old", "pw")
+        with_the_file("old")
+        account = Account("old", Secret(from_file), Rights.ADMINISTRATOR)
+        RoundTrip("127.0.0.1", rig.settings.amqp_port, "/fog", account).check()

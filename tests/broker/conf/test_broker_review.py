@@ -61,7 +61,7 @@ def test_the_shipped_files_are_beyond_reproach(files, vhost):
     assert files.static(vhost) == ([], [])
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_files_mean_the_same_however_they_were_saved(files, encoding, end):
     before = files.effective()
@@ -74,9 +74,10 @@ def test_files_mean_the_same_however_they_were_saved(files, encoding, end):
         assert plugins.read().strip() == b"[rabbitmq_management,rabbitmq_prometheus]."
 
 
-def test_a_comment_in_another_encoding_stops_no_member(files):
-    files.conf.write_bytes("# für alle\nheartbeat = 5\n".encode("cp1252"))
-    assert files.effective()["heartbeat"] == "5"
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
+def test_another_encoding_is_refused_with_its_fix(files, encoding):
+    files.conf.write_bytes("# für alle\nheartbeat = 5\n".encode(encoding))
+    assert "rabbitmq.conf: line 1 is not UTF-8 text; save the file as UTF-8" in " ".join(files.static()[0])
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -1,4 +1,4 @@
-"""A password file from Windows opens a Redis that stores the password, and one that stores it as the file has it."""
+"""A password file from Windows opens a Redis that stores the password alone. For any other, a warning has the fix."""
 
 from pathlib import Path
 
@@ -13,24 +13,24 @@ pytestmark = pytest.mark.redis
 
 
 @pytest.mark.parametrize(("content", "longer"), [("pw\r\n", "pw\r"), ("\ufeffpw\n", "\ufeffpw")])
-def test_either_spelling_opens_redis_and_no_other(tmp_path: Path, content: str, longer: str) -> None:
-    """Also when Redis changes from one to the other under a running member."""
+def test_the_marks_of_a_file_are_not_sent(tmp_path: Path, content: str, longer: str) -> None:
     (tmp_path / "secret").write_bytes(content.encode())
     with redis_server(tmp_path) as running, running.admin() as admin:
         environ = {"REDIS_HOST": "127.0.0.1", "REDIS_PORT": str(running.port), "REDIS_USER": "member"}
         environ |= {"REDIS_PASS_FILE": str(tmp_path / "secret"), "RMQCLUSTER_HEARTBEAT_SECONDS": "5"}
-        store = RedisStore(load(environ, None, role="client"), node="rabbit@a", instance="a")
+        settings = load(environ, None, role="client")
+        assert "set the password there without it" in " ".join(settings.warnings)
+        store = RedisStore(settings, node="rabbit@a", instance="a")
 
         def set_password(password: str) -> None:
             admin.execute_command("ACL", "SETUSER", "member", "on", "resetpass", f">{password}", "~*", "&*", "+@all")
             admin.execute_command("CLIENT", "KILL", "USER", "member")
 
         try:
-            for password in (longer, "pw", longer):
-                set_password(password)
-                store.snapshot()
-                assert "member" in {one["user"] for one in admin.client_list()}
-            set_password("another")
+            set_password("pw")
+            store.snapshot()
+            assert "member" in {one["user"] for one in admin.client_list()}
+            set_password(longer)
             with pytest.raises(StoreRefused):
                 store.snapshot()
         finally:

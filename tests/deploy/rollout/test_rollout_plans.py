@@ -369,7 +369,7 @@ def test_many_differences_are_cut():
         ("a.conf", b"", f"{POLL_INTERVAL} = 5000".encode(), [f"{POLL_INTERVAL} 1000 (rmqcluster's default) -> 5000"]),
         ("a.conf", b"collect_statistics = none", b"", ["collect_statistics none -> rmqcluster's default"]),
         ("rabbitmq.conf", b"# one", b"# two", ["changed"]),
-        ("rabbitmq.conf", b"a = 1", "a = 2\na = '3'".encode("utf-16"), ["a 1 -> 3"]),
+        ("rabbitmq.conf", b"a = 1", "a = 2\na = '3'".encode("utf-8-sig"), ["a 1 -> 3"]),
         ("rabbitmq.conf", b"", b"pass = '''\nsecret==\n", ["changed"]),
         ("enabled_plugins", b"[a].", b"[a,'b-c'].", ["b-c enabled"]),
         ("enabled_plugins", b"[a,b].", b"% c\n[b,d].", ["d enabled", "a disabled"]),

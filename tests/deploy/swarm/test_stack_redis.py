@@ -31,13 +31,13 @@ def start(tmp_path: Path) -> Iterator[Callable[[], Connect]]:
     """Starts it; gives what connects to it."""
     with ExitStack() as ends:
 
-        def started() -> Connect:
+        def started(form: str = "{}") -> Connect:
             with socket.create_server(("127.0.0.1", 0)) as free:
                 port = free.getsockname()[1]
             (tmp_path / "redis.conf").write_text((TOP / "redis.conf").read_text().replace("/data", str(tmp_path)))
             environment = {"PATH": os.environ["PATH"], "RMQCLUSTER_PREFIX": "rabbitmq"}
             for name, password in PASSWORDS.items():
-                (tmp_path / name).write_text(password)
+                (tmp_path / name).write_text(form.format(password) if name == "REDIS_PASS" else password)
                 environment[f"{name}_FILE"] = str(tmp_path / name)
             process = subprocess.Popen(
                 ["sh", str(TOP / "image/redis-start.sh"), str(tmp_path / "redis.conf"), "--port", str(port)],
@@ -91,6 +91,10 @@ def test_members_have_the_least_and_nobody_else_has_anything(start: Callable[[],
     admin = connect("admin", PASSWORDS["REDIS_ADMIN_PASS"])
     assert not [line for line in admin.acl_list() if any(password in line for password in PASSWORDS.values())]
     assert admin.flushall()
+
+
+def test_the_members_password_is_taken_without_the_marks_of_a_windows_file(start) -> None:
+    assert start("\ufeff{}\r\n")("rmqcluster", PASSWORDS["REDIS_PASS"]).ping()
 
 
 def test_a_restart_keeps_everything(start: Callable[[], Connect]) -> None:

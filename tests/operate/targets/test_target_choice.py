@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.cluster.core.hosts import STACK_VARIABLE
-from rmqcluster.errors import WrongArgument
+from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.operate.targets.choice import Endpoint, Named, TheDemo, TheSettings, TheStack, chosen, this_stack
 
 COMPOSE = Path(__file__).parents[3] / "compose.yml"
@@ -57,6 +57,14 @@ def test_a_stacks_file_with_a_wrong_byte_still_means_the_stack(stack):
     (stack / "compose.yml").write_bytes(b"# caf\xe9\0\n" + COMPOSE.read_bytes())
 
     assert choice(stack) == TheStack(stack)
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
+def test_an_env_file_in_another_encoding_never_means_the_default_stack(stack, encoding):
+    (stack / ".env").write_text("STACK=shop # café\n", encoding)
+
+    with pytest.raises(ConfigurationError, match="save the file as UTF-8"):
+        choice(stack)
 
 
 def test_the_file_of_an_earlier_release_means_the_stack(stack):

@@ -19,7 +19,7 @@ from rmqcluster.tasks.application import app_files
         "-e ../rmqcluster[tasks]",
     ],
 )
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_requirements_are_read_without_rmqcluster(tmp_path, ours, encoding):
     (tmp_path / "more").mkdir()
     (tmp_path / "more/base.txt").write_text(f"{ours}\nrmqcluster-extras\n-c pins.txt\n", encoding, newline="\r\n")

@@ -24,7 +24,7 @@ from rmqcluster.tasks.application import dockerignore
         ("#a\n #b\nc # d\n.", "#b", "#a c e"),
     ],
 )
-@pytest.mark.parametrize(("encoding", "end"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")])
+@pytest.mark.parametrize(("encoding", "end"), [("utf-8", "\n"), ("utf-8-sig", "\r\n")])
 def test_patterns(tmp_path, text, excluded, kept, encoding, end):
     (tmp_path / ".dockerignore").write_text(text, encoding, newline=end)
     ignore = dockerignore.read(tmp_path)

@@ -93,5 +93,8 @@ def _env_file(path: Path, warnings: list[str]) -> dict[str, str | None]:
             raise ConfigurationError(f"{path}: line {number}: Docker takes only NAME=value in an env_file; correct it")
         if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
             warnings.append(f"{path}: line {number}: in an env_file of a stack, quotes are part of the value")
+        elif " #" in value or value != value.rstrip():
+            problem = "a comment or a final space is part of the value"
+            warnings.append(f"{path}: line {number}: in an env_file of a stack, {problem}")
         values[name] = value if has_value else None
     return values

@@ -104,7 +104,7 @@ def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> 
     # The variables are passed on standard input: `docker inspect` would show a container's environment, and the
     # engine may not see the files of this host.
     command = app_files.print_command(modules.replace(",", " ").split(), "-" if content else "")
-    result = in_image(engine, image, command, files.decode(content))
+    result = in_image(engine, image, command, files.as_text(content, str(env_file)))
     if result.code and in_image(engine, image, ["python3", "-c", _PROBE]).code == _NO_FUNCTION_TASKS:
         raise ConfigurationError(
             f"the workers' image has an rmqcluster without function tasks. Type:  {BUILD}  (and build an image of "

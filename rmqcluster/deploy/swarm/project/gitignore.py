@@ -102,7 +102,7 @@ def _complete(file: Path, patterns: Iterable[str]) -> list[str]:
     content = files.read_bytes(file) if file.exists() else b""
     if b"\0" in content:
         raise ConfigurationError("git reads only UTF-8")
-    present = {line.removeprefix("!") for line in files.decode(content).splitlines()}
+    present = {line.removeprefix("!") for line in files.searchable(content).splitlines()}
     missing = [line for line in patterns if line.removeprefix("!") not in present]
     if missing:
         line_end = "\r\n" if b"\r\n" in content else "\n"

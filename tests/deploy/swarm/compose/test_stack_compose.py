@@ -1,6 +1,5 @@
 """The user's own services in any Compose form: what Docker makes of them, and what is said before a change."""
 
-import codecs
 import json
 import random
 import shutil
@@ -253,10 +252,9 @@ def test_dockers_own_objection_comes_before_any_change(place):
         settings.check(mine, stack)
 
 
-@pytest.mark.parametrize(("mark", "encoding"), [(codecs.BOM_UTF8, "utf-8"), (codecs.BOM_UTF16_LE, "utf-16-le")])
-def test_a_file_saved_on_windows(place, mark, encoding):
+def test_a_file_saved_on_windows(place):
     before, path = Project(place, GIVEN).render(), place / "compose.yml"
-    path.write_bytes(mark + path.read_text().replace("\n", "\r\n").encode(encoding))
+    path.write_bytes(path.read_text().replace("\n", "\r\n").encode("utf-8-sig"))
     assert Project(place, GIVEN).render() == before
 
 

@@ -158,7 +158,7 @@ def test_a_plan_shows_no_secret_of_a_file(running, run):
         "ssl_options.password = '''\ncanary==\n'''",
     )
     with Path("rabbitmq.conf").open("ab") as file:
-        file.write("\n".join([*lines, "# caf\xe9\n"]).encode("latin-1"))
+        file.write("\n".join([*lines, "# caf\xe9\n"]).encode())
     with Path("postgresql.conf").open("a") as file:
         file.write("primary_conninfo = 'host=db password=canary'\n")
 
