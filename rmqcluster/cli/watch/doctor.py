@@ -26,11 +26,8 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
+from rmqcluster.operate.doctor_brokers import USER_LIMITS, connection_limits, federation_links, logins, management_api
 from rmqcluster.operate.doctor_checks import Finding, Level
-from rmqcluster.operate.doctor_federation import federation_links
-from rmqcluster.operate.doctor_limits import USER_LIMITS, connection_limits
-from rmqcluster.operate.doctor_logins import logins
-from rmqcluster.operate.doctor_management import management_api
 from rmqcluster.operate.doctor_policies import queue_policies
 from rmqcluster.operate.doctor_queues import QUEUES, delivery_limits
 from rmqcluster.operate.doctor_run import SECONDS_VARIABLE, Check, as_they_come

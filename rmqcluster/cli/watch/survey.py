@@ -20,11 +20,8 @@ import click
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.deploy.rollout.survey import survey_of
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.operate.certificate_reload import reload_certificates
-from rmqcluster.operate.login_at import login_at
-from rmqcluster.operate.message_at import message_at
 from rmqcluster.operate.status_sources import read_sources
-from rmqcluster.operate.transient_messages import transient_messages
+from rmqcluster.operate.survey_probes import login_at, message_at, reload_certificates, transient_messages
 
 NOTE_SECONDS = 60.0
 

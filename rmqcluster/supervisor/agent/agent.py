@@ -39,11 +39,10 @@ from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.supervisor.agent.act import HESITATION_SECONDS, Executor, Parts
 from rmqcluster.supervisor.agent.conversion_watch import ConversionWatch
-from rmqcluster.supervisor.agent.disk_news import DiskNews
 from rmqcluster.supervisor.agent.file_watch import FileWatch
-from rmqcluster.supervisor.agent.link_news import LinkNews
 from rmqcluster.supervisor.agent.link_watch import LinkWatch
 from rmqcluster.supervisor.agent.memory import Memory, observe
+from rmqcluster.supervisor.agent.news import DiskNews, LinkNews
 from rmqcluster.supervisor.agent.prober import GAP_SECONDS
 
 SLOW_DISK_SECONDS = HESITATION_SECONDS / 4  # the rest of that time is kept for deciding and announcing

@@ -71,22 +71,20 @@ from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, Rmq
 from rmqcluster.supervisor.agent.act import Parts
 from rmqcluster.supervisor.agent.agent import Agent
 from rmqcluster.supervisor.agent.budget import StopBudget
-from rmqcluster.supervisor.agent.certificate_watch import CertificateWatch
-from rmqcluster.supervisor.agent.deleted_queues import report_deleted_queues
 from rmqcluster.supervisor.agent.disk_probe import DiskProbe
 from rmqcluster.supervisor.agent.file_watch import FileWatch
 from rmqcluster.supervisor.agent.janitor_watch import JanitorWatch
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.keeper import Keeper, finisher, forwarder, heir
-from rmqcluster.supervisor.agent.khepri_watch import KhepriWatch
 from rmqcluster.supervisor.agent.login_watch import LoginWatch
-from rmqcluster.supervisor.agent.name_check import NameCheck
+from rmqcluster.supervisor.agent.news import report_deleted_queues
 from rmqcluster.supervisor.agent.prober import Prober
 from rmqcluster.supervisor.agent.store_worker import StoreWorker
 from rmqcluster.supervisor.agent.supervisor import Supervisor
 from rmqcluster.supervisor.agent.threads import LongActRunner, Stepper
 from rmqcluster.supervisor.agent.timed_volume import TimedVolume
 from rmqcluster.supervisor.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
+from rmqcluster.supervisor.agent.watches import CertificateWatch, KhepriWatch, NameWatch
 from rmqcluster.supervisor.agent.workload_watch import WorkloadWatch
 from rmqcluster.supervisor.api.lookups import Ask, lookups, only_when_ready
 from rmqcluster.supervisor.api.server import ApiServer
@@ -360,7 +358,7 @@ def _broker_process(site: Site, scripts: Scripts, ctl: Ctl, prober: Prober) -> R
 
 def _name_and_certificate_steppers(site: Site, agent: Agent) -> list[Stepper]:
     """Create the threads that check the peers' host names and, with TLS, the certificates' expiry."""
-    names = NameCheck(lambda: agent.snapshot)
+    names = NameWatch(lambda: agent.snapshot)
     agent.name_trouble = names.trouble
     steppers = [Stepper("names", names.step, site.journal)]
     if site.settings.tls.is_on:

@@ -8,7 +8,7 @@ import pytest
 from rmqcluster.base.config.public_certificate import name_pattern, served_names
 from rmqcluster.base.config.settings import TlsMode, TlsSettings
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.supervisor.agent.certificate_watch import CertificateWatch
+from rmqcluster.supervisor.agent.watches import CertificateWatch
 from tests.support.public_ca import PublicCa
 
 OWN_HOST = "mq1.example.org"

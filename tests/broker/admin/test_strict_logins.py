@@ -13,7 +13,7 @@ from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
 from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.operate import doctor_checks
-from rmqcluster.operate.message_at import message_at
+from rmqcluster.operate.survey_probes import message_at
 from tests.support.broker_rig import rigs
 from tests.support.common import PATIENCE_SECONDS
 

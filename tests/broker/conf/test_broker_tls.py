@@ -24,7 +24,7 @@ from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.deploy.pki import issuing, local
 from rmqcluster.deploy.pki.model import Leaf
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, ConfigurationError
-from rmqcluster.supervisor.agent.certificate_watch import CertificateWatch
+from rmqcluster.supervisor.agent.watches import CertificateWatch
 from tests.support.builders.broker_given import SETTINGS
 
 DAY = 86400

@@ -1,8 +1,7 @@
 import os
 from dataclasses import dataclass
 
-from rmqcluster.broker.node.boot_evidence import BootEvidence, StoredData, stored_data
-from rmqcluster.broker.node.boot_progress import BootProgress
+from rmqcluster.broker.node.boot_progress import BootEvidence, BootProgress, StoredData, stored_data
 
 MIB = 1024**2
 NODE = "rabbit@a"

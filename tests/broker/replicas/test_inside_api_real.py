@@ -6,7 +6,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.admin import inside_api
 from rmqcluster.broker.http import ApiClosed, ManagementClient, StatusError
 from rmqcluster.cluster.status.queue_problems import PATH
-from rmqcluster.operate import doctor_limits, doctor_policies, doctor_queues
+from rmqcluster.operate import doctor_brokers, doctor_policies, doctor_queues
 from tests.broker.replicas.streams_rig import evaluate
 from tests.broker.replicas.upkeep_rig import USER, channel, declare
 from tests.support.broker_rig import rigs
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("ins
 PATHS = (
     *("/api/definitions", "/api/global-parameters", "/api/nodes?disable_stats=true&columns=name,running", PATH),
     *(doctor_queues.OVERVIEW, doctor_queues.QUEUES, doctor_queues.EXCHANGES),
-    *(doctor_policies.POLICIES, doctor_policies.BINDINGS, doctor_limits.USER_LIMITS),
+    *(doctor_policies.POLICIES, doctor_policies.BINDINGS, doctor_brokers.USER_LIMITS),
 )
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from rmqcluster.base.config.settings import Secret, Settings
-from rmqcluster.operate.doctor_limits import USER_LIMITS, connection_limits
+from rmqcluster.operate.doctor_brokers import USER_LIMITS, connection_limits
 
 
 def finding(rows, **settings):

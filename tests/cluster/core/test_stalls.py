@@ -12,7 +12,7 @@ from rmqcluster.cluster.rules.announcement import troubles
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
 from rmqcluster.cluster.status.causes import fix_of
-from rmqcluster.supervisor.agent.name_check import NameCheck
+from rmqcluster.supervisor.agent.watches import NameWatch
 from tests.support.builders.monitor_builder import c_wiped
 from tests.support.builders.rule_builder import (
     KNOWS_ALL,
@@ -44,7 +44,7 @@ def test_a_name_that_keeps_failing_is_reported_until_it_resolves():
     """C does not run, so its name is not expected to resolve."""
     known = {"a"}
     snapshot = SimpleNamespace(observation=observe(KNOWS_ALL, store=stored(says(B))))
-    check = NameCheck(lambda: snapshot, known.__contains__)
+    check = NameWatch(lambda: snapshot, known.__contains__)
     found = [check.step() and check.trouble() for _ in range(3)]
     assert found == ["", "", f"the host name of {B} does not resolve on its host"]
     assert "DNS" in fix_of(found[-1])
@@ -56,7 +56,7 @@ def test_a_name_that_keeps_failing_is_reported_until_it_resolves():
 def test_no_name_is_looked_up_at_rest():
     """Brokers that see each other need no DNS."""
     asked = []
-    NameCheck(lambda: SimpleNamespace(observation=serving()), asked.append).step()
+    NameWatch(lambda: SimpleNamespace(observation=serving()), asked.append).step()
     assert asked == []
 
 

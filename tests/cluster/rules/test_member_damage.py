@@ -10,7 +10,7 @@ from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.rules.damage import diagnose
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
-from rmqcluster.supervisor.agent.disk_news import CALM_SECONDS, DiskNews
+from rmqcluster.supervisor.agent.news import DISK_CALM_SECONDS, DiskNews
 from tests.cluster.rules.rule_checks import fires
 from tests.support.builders.rule_builder import (
     DATA,
@@ -139,4 +139,4 @@ def test_a_slow_disk_is_recorded_again_only_after_a_calm_hour():
         return [event.code for event in news.events(o, decide(MEMBER_RULES, o))]
 
     assert [codes(0, SOUND), codes(5, slow), codes(10, SOUND), codes(15, slow)] == [[], ["slow_disk"], [], []]
-    assert codes(16 + CALM_SECONDS, slow) == ["slow_disk"]
+    assert codes(16 + DISK_CALM_SECONDS, slow) == ["slow_disk"]

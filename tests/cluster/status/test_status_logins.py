@@ -7,7 +7,7 @@ from rmqcluster.cluster.core.model import Policy
 from rmqcluster.cluster.status.model import Sources, Verdict
 from rmqcluster.cluster.status.text import health_text, status_text
 from rmqcluster.deploy.rollout.survey import survey_of
-from rmqcluster.operate import doctor_checks, doctor_logins
+from rmqcluster.operate import doctor_brokers, doctor_checks
 from tests.support.builders.status_builder import ALL, A, B, C, said, status, store
 
 ACCEPTED = (LoginCheck(LoginOutcome.ACCEPTED),)
@@ -62,7 +62,7 @@ def test_what_could_not_be_tested_is_said_and_degrades_nothing(outcome):
     result = status(everywhere((LoginCheck(outcome),)))
     assert result.verdict is Verdict.HEALTHY
     assert any(LoginCheck(outcome).finding in note for note in result.notes)
-    assert [finding.level for finding in doctor_logins.logins(result)] == ["unknown"]
+    assert [finding.level for finding in doctor_brokers.logins(result)] == ["unknown"]
 
 
 @pytest.mark.parametrize("checks", [None, NOT_CHECKED_YET, ACCEPTED])

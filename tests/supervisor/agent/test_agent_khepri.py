@@ -11,7 +11,7 @@ from rmqcluster.broker.conf import generated
 from rmqcluster.cluster.core.model import Purpose, Stage
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.errors import CommandFailed
-from rmqcluster.supervisor.agent.khepri_watch import IDLE_SECONDS, RETRY_SECONDS, KhepriWatch
+from rmqcluster.supervisor.agent.watches import KHEPRI_IDLE_SECONDS, KHEPRI_RETRY_SECONDS, KhepriWatch
 from tests.support.builders.rule_builder import DATA, READY, STARTING, broker, observe
 
 KHEPRI = frozenset({"khepri_db"})
@@ -77,5 +77,5 @@ def test_a_failure_is_logged_once_and_tried_again(tmp_path):
 
     member.runs(KHEPRI)
 
-    assert [member.watch.step() for _ in range(3)] == [RETRY_SECONDS, IDLE_SECONDS, IDLE_SECONDS]
+    assert [member.watch.step() for _ in range(3)] == [KHEPRI_RETRY_SECONDS, KHEPRI_IDLE_SECONDS, KHEPRI_IDLE_SECONDS]
     assert (member.remove_from_broker.call_count, member.journal.say.call_count) == (3, 1)

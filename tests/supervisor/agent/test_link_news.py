@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from rmqcluster.cluster.core.links import Needs
-from rmqcluster.supervisor.agent.link_news import LinkNews
+from rmqcluster.supervisor.agent.news import LinkNews
 from tests.support.builders.link_builder import ON_KHEPRI, reports
 from tests.support.builders.monitor_builder import holder
 from tests.support.builders.rule_builder import ALL, NOW, B, C

@@ -16,7 +16,7 @@ from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk, RiskKind
 from rmqcluster.cluster.core.workload.report import Subject, SubjectType, WarningKind, WorkloadReport, WorkloadWarning
 from rmqcluster.cluster.status.model import Status, Verdict
-from rmqcluster.supervisor.agent.deleted_queues import report_deleted_queues
+from rmqcluster.supervisor.agent.news import report_deleted_queues
 from rmqcluster.supervisor.notify.delivery import HttpFailure
 from rmqcluster.supervisor.notify.outbox import KEPT_SECONDS, NOTICES_MAX, OVERDUE_SECONDS
 from rmqcluster.supervisor.notify.reminders import Reminders
