@@ -6,8 +6,3 @@ They have the same names below `ROOT` as at the top of the repository. In the me
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent
-
-
-def is_checkout() -> bool:
-    """Tell whether this package runs from a checkout of the repository, where `make` works."""
-    return (ROOT / "compose.yml").is_symlink()

@@ -167,20 +167,6 @@ class Advice(str):
         advice.shell = written_for
         return advice
 
-    @classmethod
-    def restored(cls, text: str, commands: Iterable[str]) -> "Advice":
-        """Rebuild advice from its plain text and the `words` of its commands, in the order in which they appear.
-
-        A command that is not found whole in the text, because the text was truncated, stays plain text.
-        """
-        parts: list[str | Command] = []
-        for command in map(Command, commands):
-            before, is_there, after = text.partition(command.written_for(PLAIN))
-            if is_there:
-                parts += [before, command]
-                text = after
-        return cls(*parts, text)
-
     @property
     def commands(self) -> list[Command]:
         """The commands of rmqcluster itself."""
@@ -188,7 +174,7 @@ class Advice(str):
 
 
 def _as_line(parts: Iterable[AdvicePart], shell: Shell) -> str:
-    """Write advice as `(1) do this (2) if that fails: COMMAND`, which JSON and earlier releases show."""
+    """Write advice as `(1) do this (2) if that fails: COMMAND`, which JSON shows."""
     line = ""
     step_count = 0
     for part in parts:
@@ -265,19 +251,14 @@ def _escaped(character: str) -> str:
     return "".join(f"\\{byte:03o}" for byte in character.encode(errors="surrogatepass"))
 
 
-# The functions below find our commands in text that arrives without `Command` objects: the holds and notes of
-# earlier releases, and any member's events, troubles and errors. They recognise only the commands in `_VERBS`.
+# `from_member` finds our commands in text that arrives without `Command` objects: a member's events, troubles and
+# errors. It recognises only the commands in `_VERBS`.
 _VERBS = (  # Before any other word, `rmqcluster` is only the subject of a sentence.
     "accept|adopt|clear|convert|doctor|explain|finalize|forget|migrate|provision|queues|"
     "recover|rejoin|replace|restore|resume|retire|revive|shell|status|task|wait"
 )
 # Matches a verb, and the options and node names that follow it.
 _WORDS = rf"((?:{_VERBS})(?![\w-])(?: (?:--[a-z-]+|[\w.-]+@[\w-]+(?:\.[\w-]+)*))*)"
-
-
-def commands_in(text: str) -> list[str]:
-    """Return the `words` of each command in a member's text: its verb, and any options and node names after that."""
-    return re.findall(rf"(?<![\w/.-])rmqcluster {_WORDS}", text)
 
 
 def from_member(text: str, shell: Shell | None = None) -> str:

@@ -16,7 +16,6 @@ COMMAND_INDENT = 5  # columns to the right of the steps
 class LineKind(Enum):
     PROSE = auto()
     COMMAND = auto()
-    TOOL = auto()  # kept for importers; every command is a COMMAND
 
 
 @dataclass(frozen=True, slots=True)

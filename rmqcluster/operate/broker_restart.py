@@ -18,7 +18,6 @@ from rmqcluster.cluster.core.evidence import majority_of
 from rmqcluster.cluster.core.model import BrokerPhase, StoreView
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.facts import QueueReport
-from rmqcluster.cluster.core.queues.part_faults import HALT_SOON
 from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, RmqclusterError
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
@@ -28,7 +27,9 @@ from rmqcluster.operate.session import Session
 
 Evaluate = Callable[[str, str, float], Any]  # takes a node, an Erlang expression and a timeout in seconds
 ANSWER_SECONDS = 20.0
-HALT = json_answer(f"element(1, {HALT_SOON})")
+# Halts the Erlang VM after half a second, so that the answer gets out first. It does not flush, because that
+# could wait for the very file that hangs.
+HALT = json_answer("element(1, timer:apply_after(500, erlang, halt, [0, [{flush, false}]]))")
 
 
 def refusal(session: Session, view: StoreView, node: str, *, asks_queues: bool) -> RmqclusterError | None:

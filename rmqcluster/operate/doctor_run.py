@@ -9,8 +9,7 @@ from rmqcluster.operate.doctor_checks import Finding, Level
 
 Check = Callable[[], Iterable[Finding]]
 HEAD_START_SECONDS = 1.0  # Checks that end within this time run one by one, so their order is stable.
-# The whole seconds that a Swarm manager's own checks have left for those in a container. It is a variable because an
-# earlier release there would refuse an option.
+# The whole seconds that a Swarm manager's own checks have left for those in a container.
 SECONDS_VARIABLE = "STACK_DOCTOR_SECONDS"
 
 

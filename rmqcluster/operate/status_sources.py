@@ -21,7 +21,6 @@ from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.broker.admin.management import ManagementApi
-from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.links import LinkFindings
@@ -29,7 +28,7 @@ from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.cluster.core.overlay import Overlay
 from rmqcluster.cluster.core.records import FROZEN, UNRESPONSIVE, Past
-from rmqcluster.cluster.core.remark_parts import RemarkPart
+from rmqcluster.cluster.core.remark_parts import RemarkPart, read_hold
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.status.history import EVENTS_READ, read_past
@@ -218,11 +217,9 @@ def _without_unbooted(brokers: Mapping[str, str], announcements: Mapping[str, An
 
 
 def _redis_trouble(document: Mapping[str, Any]) -> Trouble:
-    """Return the trouble with Redis that a supervisor's `/status` reports. Earlier releases list it as a reason."""
+    """Return the trouble with Redis that a supervisor's `/status` reports."""
     reason, fix = (_field(document.get("redis"), name, str) for name in ("trouble", "fix"))
-    return (
-        older_releases.redis_trouble(_field(document, "reasons", list) or ()) if reason is None else (reason, fix or "")
-    )
+    return reason or "", fix or ""
 
 
 def ask_supervisors(known: Mapping[str, str], login: Mapping[str, str]) -> dict[str, dict[str, Any]]:
@@ -334,7 +331,7 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
         management=_field(row, "management", str),
         http=_field(row, "http", str),
         state=_field(row, "state", str) or "",
-        held=older_releases.hold(held, _field(row, "held_kind", str), parts=_held_parts(row)) if held else None,
+        held=read_hold(held, _field(row, "held_kind", str), _held_parts(row)) if held else None,
         tls=tls,
         logins=_logins(row),
         links=_links(row),
@@ -346,14 +343,14 @@ def _report(node: str, document: Mapping[str, Any]) -> Announcement | None:
 def _held_parts(row: Mapping[str, Any]) -> tuple[RemarkPart, ...] | None:
     try:
         return fields.remark_parts(row.get("held_parts"))
-    except fields.Malformed:  # an earlier release has none
+    except fields.Malformed:
         return None
 
 
 def _logins(row: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
     try:
         return fields.login_checks(row.get("logins"))
-    except fields.Malformed:  # an earlier release has none
+    except fields.Malformed:
         return None
 
 

@@ -5,8 +5,7 @@ import pytest
 from rmqcluster.base.commands import Advice, Command, LiteralCommand, Shell
 from rmqcluster.base.steps import list_lines, split_steps, step_lines, steps
 from rmqcluster.base.wrapping import wrapped
-from rmqcluster.cluster.core import older_releases
-from rmqcluster.cluster.core.remark_parts import parts_of
+from rmqcluster.cluster.core.remark_parts import parts_of, read_hold
 from rmqcluster.cluster.core.remarks import Hold
 
 TWO_WAYS = steps("mount its disk", "", Advice("if that is gone: ", Command("replace rabbit@b")))
@@ -16,7 +15,7 @@ def shown(*advice: str) -> list[str]:
     return step_lines("DO   ", split_steps(advice))
 
 
-def test_steps_travel_as_one_line_that_earlier_releases_can_print():
+def test_steps_travel_as_one_line():
     assert TWO_WAYS == "(1) mount its disk (2) if that is gone: rmqcluster replace rabbit@b"
     assert steps("", "wait") == "wait"
     assert steps() == ""
@@ -24,7 +23,7 @@ def test_steps_travel_as_one_line_that_earlier_releases_can_print():
 
 def test_the_advice_for_several_members_is_one_list():
     hold = Hold("OLD DISK", TWO_WAYS)
-    received = older_releases.hold(str(hold), "old_copy", hold.commands, parts_of(hold)).do
+    received = read_hold(str(hold), "old_copy", parts_of(hold)).do
 
     assert shown(Advice("rabbit@b: ", received, written_for=Shell(option="--demo")), "start rabbit@c") == [
         "DO   1. rabbit@b: mount its disk",
@@ -34,10 +33,10 @@ def test_the_advice_for_several_members_is_one_list():
     ]
 
 
-def test_the_commands_of_an_earlier_release_get_their_own_lines():
-    text = "HELD DO: give it up: rmqcluster forget rabbit@b and then rmqcluster rejoin rabbit@c (keeps a copy)"
+def test_each_command_of_a_step_gets_its_own_line():
+    forget, rejoin = Command("forget rabbit@b"), Command("rejoin rabbit@c")
 
-    assert shown(older_releases.hold(text).do) == [
+    assert shown(Advice("give it up: ", forget, " and then ", rejoin, " (keeps a copy)")) == [
         "DO   give it up:",
         "          rmqcluster forget rabbit@b",
         "     and then",

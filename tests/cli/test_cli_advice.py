@@ -14,11 +14,12 @@ import pytest
 
 import rmqcluster
 from rmqcluster.base import commands
-from rmqcluster.base.commands import Command, Here, Shell, commands_in, from_member
+from rmqcluster.base.commands import Command, Here, Shell, from_member
 from rmqcluster.cli import shell
 from rmqcluster.cli.main import cli
 from rmqcluster.operate.targets.local import DemoTarget
 from tests.support.common import PATIENCE_SECONDS
+from tests.support.printed_commands import commands_in
 
 PACKAGE = Path(rmqcluster.__file__).parent
 ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history", "NO_COLOR=1"))

@@ -43,7 +43,7 @@ READING = {
     "explain": "do members monitor next now operation paused redis rules",
     "doctor": "about found level mend",
     "finalize --plan": "deprecated enabled messages_backup_at old_machines pending plugins unmigrated versions",
-    f"convert {QUEUE} --plan": "caveats grants make_default operator_policies pause_seconds pinned_defaults policies "
+    f"convert {QUEUE} --plan": "caveats make_default operator_policies pause_seconds pinned_defaults policies "
     "queues refusals stays_classic",
 }
 ROLLOUT_KEYS = "afterwards definitions differences effects not_compared refusals steps target transient warnings"

@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.model import Decision
 from rmqcluster.cluster.core.remarks import BlockerKind, Code, HoldKind
 from rmqcluster.cluster.status.history import read_past
@@ -52,10 +51,6 @@ def history(scenario, garble: bool):
             for record, names in (TEXTS | {Decision: ("reason",)}).items():
                 patch.setattr(record, "__init__", garbling(record.__init__, names))
         scenario()
-    if not garble:  # older releases go by the words, and conclude the same
-        for event in (event for world in worlds for event in world.state.events):
-            expected = replace(event, code="") if event.code == Code.REPAIR else event  # they notify of no repair
-            assert older_releases.with_code(replace(event, code="", values=())) == expected
     return decisions, judged, kinds
 
 

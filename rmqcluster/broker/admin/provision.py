@@ -251,7 +251,7 @@ class Provisioner:
         held = tuple(sorted({*members.files, *files_of_absent_members} - {source.fingerprint}))
         agreed = set(handover["agreed"])
         changes = comparison.changes(agreed)
-        # The command has checked this too, but messages may have arrived since, or it is of an earlier release.
+        # The command has checked this too, but messages may have arrived since.
         discards.check_agreed(comparison.discards(changes, self._counter()), handover.get("may_discard", ()))
         covers_our_settings = any(self._settings_hash in origin or self._rest_hash in origin for origin in origins)
         head = {

@@ -65,7 +65,6 @@ class ConcernKind(StrEnum):
     # About the cluster
     VERSION = "version"
     MEMBER = "member"
-    OLDER_RELEASE = "older_release"
     ALARM = "alarm"
     DISK = "disk"
     SETTING = "setting"
@@ -143,7 +142,6 @@ class ConversionPlan:
     # check of a redeclared quorum queue needs a declaration that says "classic". Before 4.0, only a stored
     # default adds that to a declaration without a type.
     pinned_defaults: Mapping[str, str] = field(default_factory=dict)
-    grants: tuple[str, ...] = ()  # always empty, since no account is needed; kept for readers of the JSON
     stays_classic: tuple[Concern, ...] = ()
     caveats: tuple[Concern, ...] = ()  # in addition to those in `queues`
     refusals: tuple[Concern, ...] = ()  # If there is any, nothing may be carried out.
@@ -158,7 +156,7 @@ class ConversionPlan:
     def changes(self) -> object:
         """A value that is equal for two plans that do the same, whatever the queues' backlogs."""
         queues = [(queue.vhost, queue.name, queue.arguments) for queue in self.queues]
-        return queues, self.policies, self.operator_policies, self.make_default, self.pinned_defaults, self.grants
+        return queues, self.policies, self.operator_policies, self.make_default, self.pinned_defaults
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)

@@ -90,10 +90,7 @@ def drain(view: StoreView, node: str) -> str | None:
 
 
 def restart_broker(view: StoreView, node: str) -> str | None:
-    """Refuse to restart a broker unless it has booted, its supervisor can start it again, and all others serve.
-
-    It is also refused while any node runs a release that does not know this command.
-    """
+    """Refuse to restart a broker unless it has booted, its supervisor can start it again, and all others serve."""
     announcement = view.announcements.get(node)
     if announcement is None:
         return f"the supervisor of {node} does not report to Redis: nothing might start its broker again"
@@ -101,11 +98,6 @@ def restart_broker(view: StoreView, node: str) -> str | None:
         return f"the broker of {node} is {announcement.broker}: only one that has booted can be restarted"
     if absent := members.listed(view) - members.serving(view) - {node}:
         return f"{_why(view, absent)}: one member at a time"
-    if older := members.unaware_of(view, OperationKind.RESTART_BROKER):
-        return (
-            f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first. "
-            f"If a recovery hangs, follow the advice of: {Command('status')}"
-        )
     return None
 
 
@@ -262,8 +254,7 @@ def recover(view: StoreView, verdict: Verdict, node: str) -> str | None:
 
 
 def adopt(view: StoreView) -> str | None:
-    """Refuse an adoption unless the cluster waits for consent to one, and every member serves under a supervisor that
-    knows this command.
+    """Refuse an adoption unless the cluster waits for consent to one, and every member serves under a supervisor.
 
     Provisioning and repairs count on a supervisor beside each broker.
     """
@@ -272,8 +263,6 @@ def adopt(view: StoreView) -> str | None:
         return f"no converted member reports a running broker to Redis. See: {STATUS}"
     if unsupervised := sorted(listed - view.announcements.keys()):
         return f"no supervisor runs for {', '.join(unsupervised)}: convert or start all members first"
-    if older := members.unaware_of(view, OperationKind.ADOPT):
-        return f"an older rmqcluster runs on {', '.join(older)}, which does not know this command: update it first"
     problems = _why(view, listed)
     return f"all members have to serve, but {problems}" if problems else None
 

@@ -35,12 +35,7 @@ def retirement(view: StoreView, leaving: frozenset[str]) -> Turn:
     listed = members.listed(view)
     if not (still_leaving := listed & leaving):
         return Turn()
-    refusal = (
-        _too_few(view, listed - still_leaving)
-        or _down(view, still_leaving)
-        or _older(view, listed, OperationKind.RETIRE)
-    )
-    if refusal:
+    if refusal := _too_few(view, listed - still_leaving) or _down(view, still_leaving):
         return Turn(refusal=refusal)
     node = max(still_leaving, key=lambda member: (members.is_drained(view, member), member))
     absent = _absent(view, listed - {node} if _only_drained(view, node) else listed)
@@ -59,8 +54,6 @@ def spreading(view: StoreView) -> Turn:
     if wait_reason := _unsettled(view):
         return Turn(waits=wait_reason)
     listed = members.listed(view)
-    if refusal := _older(view, listed, OperationKind.SPREAD):
-        return Turn(refusal=refusal)
     wait_reason = _absent(view, listed) or guards.grow(view) or ""
     return Turn(waits=wait_reason) if wait_reason else Turn(OperationRequest(OperationKind.SPREAD))
 
@@ -103,12 +96,6 @@ def _down(view: StoreView, leaving: frozenset[str]) -> str | None:
         if not is_worth_waiting and not members.seen_running_by(view, node):
             return f"{node} is down: start it, or if it is gone for good: {Command('forget')} {node}"
     return None
-
-
-def _older(view: StoreView, nodes: frozenset[str], kind: OperationKind) -> str | None:
-    """Refuse if one of `nodes` runs a release that does not know this kind of operation."""
-    older = ", ".join(node for node in members.unaware_of(view, kind) if node in nodes)
-    return f"an older rmqcluster runs on {older}, which does not know this command: update it first" if older else None
 
 
 def _absent(view: StoreView, nodes: frozenset[str]) -> str:

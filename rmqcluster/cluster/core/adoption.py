@@ -25,7 +25,7 @@ BEFORE_CONSENT = frozenset(
 def has_consent(said: Announcement) -> bool:
     """Tell whether the announcement is from a member of a cluster that rmqcluster has founded or adopted.
 
-    An earlier release knows nothing of adoption, so its member counts only if it has a stamp, and so was provisioned.
+    An announcement that was rebuilt from a supervisor's `/status` has neither operations nor a stamp, and cannot tell.
     """
     can_tell = OperationKind.ADOPT.value in said.operations or bool(said.stamp)
     return said.disk is DiskKind.DATA and can_tell and not said.adopting

@@ -29,8 +29,7 @@ class TlsState:
     # For the optional second certificate, which clients get if they ask for one of its names by SNI. It is also None
     # if there is no such certificate.
     public_certificate_days: int | None = None
-    # The `RiskKind` of each certificate that is near its end. It is None from earlier releases, or if a file is
-    # unreadable.
+    # The `RiskKind` of each certificate that is near its end. It is None if a file is unreadable.
     expiring: tuple[str, ...] | None = None
     expired: tuple[str, ...] | None = None  # like `expiring`, for those that are past their end
 

@@ -9,10 +9,10 @@ stamp. For that, each member also announces its *origin*, "SETTINGS-FILE": a has
 a hash of the definitions. Beside its stamp, the cluster stores the origins that this stamp *covers*, beginning with
 that of the applied file.
 
-The applications' accounts are applied without a restart too. SETTINGS includes them, because earlier releases compute
-it that way. So a member also announces its *applications*, "REST-ACCOUNTS": a hash of its settings without these
-accounts, and a hash of the accounts. While applied accounts are in force, the stamp covers the parts instead of whole
-origins. An earlier release is then never covered, so it cannot provision its own accounts beside the others.
+The applications' accounts are applied without a restart too. SETTINGS includes them, as in the origins that
+clusters have stored. So a member also announces its *applications*, "REST-ACCOUNTS": a hash of its settings without
+these accounts, and a hash of the accounts. While applied accounts are in force, the stamp covers the parts instead of
+whole origins.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -36,10 +36,9 @@ class MemberFiles(NamedTuple):
 
     settings: frozenset[str] = frozenset()
     files: frozenset[str] = frozenset()
-    are_all: bool = False  # every listed member is confirmed and announces an origin, which older releases do not
-    has_earlier_release: bool = False  # one of them runs 0.17.0 or earlier
+    are_all: bool = False  # every listed member is confirmed and announces an origin
     rest: frozenset[str] = frozenset()  # the hashes of their settings without the applications' accounts
-    applications: frozenset[str] = frozenset()  # the hashes of those accounts; "" for an earlier release
+    applications: frozenset[str] = frozenset()  # the hashes of those accounts
 
 
 VERSIONS_DIFFER = "the RabbitMQ versions differ"
@@ -105,7 +104,6 @@ def member_files(o: Observation) -> MemberFiles:
         frozenset(origin[0] for origin in origins),
         frozenset(origin[2] for origin in origins),
         are_all,
-        has_earlier_release=not all(member.renews_operations for member in members),
         rest=frozenset(parts[0] for parts in applications),
         applications=frozenset(parts[2] for parts in applications),
     )

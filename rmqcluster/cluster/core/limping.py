@@ -198,7 +198,7 @@ def _needed_for(o: Observation, node: str, stop: Stop = Stop.SET_ASIDE) -> str:
     all_needs = [report.needs for report in heard(o).values() if report.needs is not None]
     own_needs = heard(o)[node].needs if node in heard(o) else None
     own_needs = own_needs or Needs()
-    used_copies = dict(copy for needs in all_needs for copy in needs.used_copies or ())
+    used_copies = dict(copy for needs in all_needs for copy in needs.used_copies)
     voters = dict(voter for needs in all_needs for voter in needs.voters)
     costs = stop_costs.costs(
         node,
@@ -230,7 +230,7 @@ def _reasons_against_sparing(o: Observation, node: str) -> Iterator[str]:
     for other in sorted(rest):
         report = heard(o).get(other)
         if report is None:
-            yield f"{other} is not heard, or runs an earlier release"
+            yield f"{other} is not heard"
         elif other not in up(o) or report.yields:
             yield f"{other} is out of service"
         elif report.sees is None or not rest <= report.sees:
@@ -261,16 +261,13 @@ def _reasons_against_setting_aside(o: Observation) -> Iterator[str]:
     if False not in pauses:
         yield "no member has read from Redis whether automatic actions are paused"
     if unheard := sorted(members(o) - heard(o).keys()):
-        yield f"{unheard[0]} is not heard, or runs an earlier release"
+        yield f"{unheard[0]} is not heard"
     node = limping(o)
     if node is None:
         yield "no sound majority would be left"
         return
     yield _needed_for(o, node)
     yield why_not_spared(o, node)
-    for other, report in heard(o).items():
-        if report.needs is not None and report.needs.used_copies is None:
-            yield f"{other} runs an earlier release, which does not tell which queues its clients use"
     if heard(o)[node].needs is None:
         yield f"the queues of {node} have not been read"
 

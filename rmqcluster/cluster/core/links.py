@@ -46,8 +46,8 @@ class Needs:
     only_copy: str = ""  # the label of a durable queue that is in use, and that only this broker has
     clients: int = 0  # this broker's connections
     # Other members with the only copy of a durable queue that is used through this broker, each with the label of one
-    # such queue. None if that is unknown, as it is to an earlier release.
-    used_copies: tuple[tuple[str, str], ...] | None = ()
+    # such queue.
+    used_copies: tuple[tuple[str, str], ...] = ()
     has_unnamed_links: bool = False  # it is known to run federation links in a cluster that has no name
 
 

@@ -98,7 +98,7 @@ class Announcement:
     missed: frozenset[str] | None = None
     wanted: str | None = None  # the stamp of what this member is configured to provision
     stamp: str | None = None  # the stamp that its broker has stored; "" if there is none, None if unknown
-    # The hashes of its settings and its definitions file (see `differences.py`); "" from older releases.
+    # The hashes of its settings and its definitions file (see `differences.py`).
     origin: str = ""
     covers: tuple[str, ...] = ()  # the origins that count as provisioned by `stamp`
     drained: bool = False  # it is in maintenance mode, without clients or queue leaders
@@ -118,13 +118,12 @@ class Announcement:
     flags: frozenset[str] | None = None  # RabbitMQ's feature flags that are enabled on its disk; None if unknown
     # The time until its frozen broker is restarted, rounded up; None if no restart is planned.
     restart_seconds: int | None = None
-    operations: frozenset[str] = frozenset()  # the kinds of operations that it knows; empty from older releases
+    operations: frozenset[str] = frozenset()  # the kinds of operations that it knows
     adopting: bool = False  # its disk waits for the operator's consent to the adoption
     tls: TlsState | None = None  # None without TLS
     answers: bool | None = None  # whether its booted broker answers its supervisor; None if unknown
-    # Lease holder only. This is not one of the `notes`, because older releases would report an unknown note as a fault.
-    single_copies: SingleCopies | None = None
-    plugin_data: PluginData | None = None  # lease holder only, and not a note for the same reason
+    single_copies: SingleCopies | None = None  # lease holder only
+    plugin_data: PluginData | None = None  # lease holder only
     seen_cluster_id: str | None = None  # the id of a committed cluster that it has seen; None if it has a member's data
     cannot_boot: bool = False  # its broker cannot run with its data, which is moved aside if the member is replaced
     # Lease holder only: the queues that would be lost with each member that `replace` accepts.
@@ -134,14 +133,14 @@ class Announcement:
     disk_health: DiskHealth | None = None
     stuck_queues: tuple[str, ...] = ()  # lease holder only: the labels of the first few stuck queues
     last_backup: LastBackup | None = None  # lease holder only; also None if there was no backup
-    logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None from older releases
+    logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None if unknown
     links: LinkFindings | None = None  # None while it knows of nothing wrong with any link
     reaches: tuple[str, ...] | None = None  # as in its `LinkReport`; None if it measures no links
     pending_version: str | None = None  # a newly installed RabbitMQ, for which the member has to be restarted
     progress: tuple[WorkProgress, ...] = ()  # its own long boot, and the copies that it follows
-    was_killed_before: bool | None = None  # as in `BrokerState`; None from older releases
-    renews_operations: bool = False  # False from releases up to 0.17.0
-    applications: str = ""  # the hashes of its other settings and its applications' accounts; "" from older releases
+    was_killed_before: bool | None = None  # as in `BrokerState`; None if unknown
+    applications: str = ""  # the hashes of its other settings and its applications' accounts
+    release: str = ""  # the version of rmqcluster that it runs; "" from 0.18.2 and before
 
     @property
     def has_identity(self) -> bool:
@@ -366,7 +365,6 @@ class Observation(_Answered):
     # How old the current operation already was at our last reading that lacked it (`evidence.operation_read_late`).
     operation_read_late_seconds: float = 0.0
     handled: frozenset[str] = frozenset()  # the steps of operations that this process has begun (`operations.step`)
-    growth_timed_out_at: float | None = None  # no longer set; released code may pass it
     queues: QueueReport | None = None  # the last queue inspection; None if there is none, or it is outdated
     queues_at: float = 0.0  # when that inspection began
     converting_at: float = 0.0  # when a conversion or another operation run by a command was last seen; 0 if never

@@ -113,8 +113,8 @@ class By(Enum):
 class Kind:
     """The properties of one kind of operation: a row of `KINDS`.
 
-    `seconds` sets a new record's deadline. It is the sum of the worst cases of the broker's commands, because a member
-    of 0.17.0 or earlier never renews the record. For the kinds that a command carries out, it is short.
+    `seconds` sets a new record's deadline. It is the sum of the worst cases of the broker's commands. For the kinds
+    that a command carries out, it is short.
     """
 
     by: By

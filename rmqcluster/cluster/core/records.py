@@ -106,8 +106,7 @@ class Event:
     def shown_kind(self) -> str:
         """The kind to show to the operator.
 
-        An interrupted operation is stored as `failed`, because earlier releases would not recognise another kind as the
-        end of an operation.
+        An interrupted operation is stored as `failed`, which readers of the history take for its end.
         """
         return "interrupted" if self.code == Code.INTERRUPTED else self.kind
 

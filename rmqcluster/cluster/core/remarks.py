@@ -1,16 +1,13 @@
 """The remarks that supervisors make to each other and to the operator: holds, blockers and notes about queues.
 
-Each has a kind, by which programs decide, and a text for people. Older releases send no kind, so `older_releases.py`
-infers it from their text. The values of the kinds are announced and stored, so none is ever renamed.
+Each has a kind, by which programs decide, and a text for people. The values of the kinds are announced and stored, so
+none is ever renamed.
 """
 
-import re
 from dataclasses import dataclass
 from enum import StrEnum, auto
 
 from rmqcluster.base.commands import Advice
-
-DO = " DO: "  # separates a fact from its advice, where both are sent as one text
 
 
 class HoldKind(StrEnum):
@@ -18,7 +15,7 @@ class HoldKind(StrEnum):
     `tests/sim/test_sim_holds*.py`.
     """
 
-    OTHER = auto()  # a hold of an earlier or later release that we do not recognise; it permits nothing
+    OTHER = auto()  # a kind that only a later release knows; it permits nothing
     FORGOTTEN = auto()  # it has retired, or its peers no longer list it; it may rejoin
     OLD_COPY = auto()  # its disk is an old copy, which the operator may accept
     ROLLBACK = auto()  # as OLD_COPY, but the old copies would outvote a newer disk
@@ -91,11 +88,6 @@ class NoteKind(StrEnum):
     REPAIR_DUE = "repair_due", "", "the monitor repairs this by itself, once no other operation runs"
 
 
-# These kinds are announced in a field of their own, because releases up to commit 3e90991c take any note that
-# they do not know for a fault.
-LATER_NOTES = frozenset({NoteKind.DRIFT, NoteKind.OTHER_LEFTOVERS, NoteKind.MIGRATING, NoteKind.LINK_DOWN})
-
-
 class Code(StrEnum):
     """Marks a decision or an event that other code has to recognise without reading its text."""
 
@@ -123,13 +115,11 @@ class Remark:
 
     @property
     def commands(self) -> list[str]:
-        """The arguments of each rmqcluster command in `do`, which earlier releases read beside the text."""
+        """The arguments of each rmqcluster command in `do`."""
         return [command.words for command in Advice(self.do).commands]
 
     def __str__(self) -> str:
-        # Earlier releases split at the first `DO`, so a queue's name in the fact must not contain one.
-        fact = re.sub(r" DO:(?= |$)", r"\\x20DO:", self.what)
-        return f"{fact}{DO}{self.do}" if self.do else fact
+        return f"{self.what} DO: {self.do}" if self.do else self.what
 
 
 @dataclass(frozen=True, slots=True)

@@ -168,8 +168,4 @@ def is_idle(o: Observation, watch: OperationWatch, node: str) -> bool:
     announced = o.store.announcements.get(node) if o.store is not None else None
     if announced is None:
         return o.waited(o.missed_since.get(node, o.now), HANG_SECONDS) and evidence.is_gone(o, node)
-    if announced.renews_operations:
-        return (announced.instance, announced.beat_sequence) not in watch.beats
-    # Releases up to 0.17.0 work without renewing. Only these two operations go on without a broker.
-    needs_broker = watch.record.kind not in (OperationKind.RECOVER, OperationKind.ACCEPT)
-    return needs_broker and announced.broker is BrokerPhase.DOWN
+    return (announced.instance, announced.beat_sequence) not in watch.beats

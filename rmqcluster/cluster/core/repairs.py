@@ -270,20 +270,11 @@ def _obstacle(o: Observation, kind: OperationKind) -> str:
     return ""
 
 
-def is_restart_unknown(o: Observation) -> bool:
-    """Tell whether another member's release does not know `restart-broker`, which is then refused."""
-    return _has_older_member(o, OperationKind.RESTART_BROKER)
-
-
-def _has_older_member(o: Observation, kind: OperationKind) -> bool:
-    """Tell whether another node announces a release that does not know this kind of operation."""
-    return any(kind.value not in announced.operations for announced in evidence.others(o).values())
-
-
 def _is_known_to_all(o: Observation, kind: OperationKind) -> bool:
     """Tell whether all announced nodes know this kind of operation, and none that runs undrained is unannounced.
 
     An older release would ignore the operation's record, and might begin another operation beside it.
     """
-    are_heard = upkeep.usable(o) - {o.me} <= evidence.others(o).keys()
-    return are_heard and not _has_older_member(o, kind)
+    others = evidence.others(o)
+    are_heard = upkeep.usable(o) - {o.me} <= others.keys()
+    return are_heard and all(kind.value in announced.operations for announced in others.values())

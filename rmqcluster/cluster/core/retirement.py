@@ -11,10 +11,7 @@ from rmqcluster.cluster.core.remarks import HoldKind
 
 
 def retiring(marker: Marker, node: str, members: frozenset[str]) -> Marker:
-    """Return the marker that `node` writes before it retires, which lists only the other members.
-
-    This needs no new field, so every release can read it.
-    """
+    """Return the marker that `node` writes before it retires, which lists only the other members."""
     return replace(marker, members=tuple(sorted(members - {node})))
 
 

@@ -97,7 +97,6 @@ def _lost_majorities(node: str, report: QueueReport) -> Iterator[Cost]:
             return CostKind.TWO_REPLICAS
         return CostKind.NO_MAJORITY if label in lasting else CostKind.CATCHING_UP
 
-    # Rollouts of earlier releases look for the words "too few replicas".
     for kind, advice in (
         (CostKind.NO_MAJORITY, "try again when their other replicas are back"),
         (CostKind.CATCHING_UP, "try again when their other replicas have caught up"),

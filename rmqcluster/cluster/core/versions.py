@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from rmqcluster.base.commands import CONVERT_ALL, FINALIZE
+from rmqcluster.base.commands import CONVERT_ALL, FINALIZE, Advice, Here
 from rmqcluster.cluster.core.disk import CLUSTER_DATA
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase
 
@@ -351,12 +351,11 @@ def _upgrade_refusal(headline: str, fallback: str, old: Series, new: Series, fla
         return Refusal(f"{headline}: the experimental Khepri of 3.13 cannot be upgraded", fix)
     if new not in _next(old):
         path = " -> ".join(map(_name, _path(old, new)))
-        fix = (
-            f"start it with {fallback}, then upgrade all members step by step, {path}; before each step run: {FINALIZE}"
-        )
-        return Refusal(f"{headline}: that upgrade skips a series", fix)
+        fix = f"start it with {fallback}, then upgrade all members step by step, {path}; before each step run: "
+        return Refusal(f"{headline}: that upgrade skips a series", Advice(fix, FINALIZE, written_for=Here.shell))
     if missing := _missing(new, flags):
-        fix = f"start it with {fallback}; when all members serve, run: {FINALIZE} and then upgrade again"
+        first = f"start it with {fallback}; when all members serve, run: "
+        fix = Advice(first, FINALIZE, " and then upgrade again", written_for=Here.shell)
         return Refusal(f"{headline}: it requires the feature flags {', '.join(missing)}", fix)
     return None
 

@@ -17,7 +17,7 @@ from rmqcluster.cluster.rules.engine import Outcome, Rule, section
 from rmqcluster.cluster.rules.lost_disks import accept_copied_files
 from rmqcluster.cluster.rules.shared import broker_down, under_way
 
-# How long the subject waits for the other old copies to be accepted, which an older release never does.
+# How long the subject waits for the other old copies to be accepted.
 FOLLOW_SECONDS = 30.0
 
 

@@ -7,6 +7,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
+from rmqcluster import __version__
 from rmqcluster.cluster.core import evidence, limping, renewal, upkeep
 from rmqcluster.cluster.core.adoption import consent_heard
 from rmqcluster.cluster.core.generations import memory
@@ -111,7 +112,7 @@ def announcement(
         restart_seconds=_in_steps(seconds_until_restart(o)),
         flags=o.disk.flags,
         operations=_KNOWN_OPERATIONS,
-        renews_operations=True,
+        release=__version__,
         adopting=o.disk.adopting,
         answers=_answers(o),
         seen_cluster_id=None if o.disk.kind is DiskKind.DATA else o.seen_cluster_id,

@@ -55,8 +55,8 @@ MONITOR_RULES = _in_order(
     monitor_operations.RULES, monitor_labels_and_queues.RULES, adoption.MONITOR_RULES, set_aside.MONITOR_RULES
 )
 
-# The retired numbers, by the rule that now decides in their place. Stored events and members of earlier releases
-# still name them, so none is ever used again.
+# The retired numbers, by the rule that now decides in their place. Stored events still name them, so none is
+# ever used again.
 SUCCESSORS = {
     268: (258,),
     270: (260,),

@@ -4,7 +4,7 @@ Each row of `RULES` has a number, conditions that must all hold, an outcome and 
 all files, and the matching row with the lowest number decides.
 """
 
-from rmqcluster.base.commands import Advice, commands_in
+from rmqcluster.base.commands import Advice
 from rmqcluster.cluster.core import evidence, versions
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.remarks import HoldKind
@@ -48,9 +48,8 @@ def hold_version(o: Observation) -> Outcome:
     """Hold this node, and say why its version is not supported and what to do."""
     refusal = _refusal(o)
     assert refusal is not None, "guarded by version_unsupported"
-    # The fix is plain text. Mark the commands in it, so that each reader sees them spelled for their own shell.
-    advice = Advice.restored(refusal.fix, commands_in(refusal.fix))
-    return holding(f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started.", advice, HoldKind.VERSION)
+    fact = f"UNSUPPORTED VERSION: {refusal.why}. Its broker was not started."
+    return holding(fact, Advice(refusal.fix), HoldKind.VERSION)
 
 
 # `section` adds `broker_down` to the conditions of each rule, so they apply only before a broker is started.

@@ -12,8 +12,7 @@ from rmqcluster.base.commands import UP, Advice, Command, DeployCommand, Service
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.disk import CLUSTER_DATA
-from rmqcluster.cluster.core.model import BrokerPhase, DiskKind
-from rmqcluster.cluster.core.older_releases import seems_silent
+from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind
 from rmqcluster.cluster.core.records import DISK_FAILED, EXITING, FROZEN, NO_MAJORITY, STOPPING
 from rmqcluster.cluster.core.recovery import other_sound_disks, start_again_empty
 from rmqcluster.cluster.core.remarks import Hold, HoldKind
@@ -128,7 +127,7 @@ def unresponsive(picture: Picture) -> Iterator[Note]:
                 steps(f"check the load and the disk of {node}", restart),
                 essential=True,
             )
-        elif announced.answers is False or (seems_silent(announced) and member.heartbeat_age_seconds is not None):
+        elif announced.answers is False or (_seems_silent(announced) and member.heartbeat_age_seconds is not None):
             yield Note(
                 f"{node} UNRESPONSIVE{picture.place(node)}: its broker runs, but does not answer its supervisor",
                 do=steps(
@@ -356,6 +355,11 @@ def _lost(picture: Picture, member: MemberStatus) -> Note:
         return Note(reason)  # `majority` gives the advice, once for all absent members
     outlook = f"{node} is not removed automatically: it keeps its place until it returns with its disk"
     return Note(reason, outlook, _advice_for_lost(picture, node))
+
+
+def _seems_silent(said: Announcement) -> bool:
+    """Tell whether a broker is announced as ready, but with neither a view nor a word on whether it answers."""
+    return said.broker is BrokerPhase.READY and said.view is None and said.answers is None
 
 
 def _advice_for_lost(picture: Picture, node: str) -> Advice:

@@ -56,12 +56,12 @@ def redis(picture: Picture) -> Iterator[Note]:
 def postgres(picture: Picture) -> Iterator[Note]:
     """Report that PostgreSQL is down, or has started empty in place of a task database."""
     health = picture.sources.tasks
-    if trouble := (health.postgres if health.is_postgres_down else picture.sources.postgres):
+    if health.is_postgres_down:
         outlook = "the cluster serves without it; applications that need it wait"
         is_service = picture.cluster_kind is ClusterKind.SWARM
         advice = SHOW_POSTGRES if is_service else "see the log of PostgreSQL, as the cluster does not repair a database"
-        yield Note(f"postgres: {shown(trouble)}", outlook, advice, restarts_fix=True)
-    if lost_at := health.lost_at or picture.sources.tasks_lost:
+        yield Note(f"postgres: {shown(health.postgres)}", outlook, advice, restarts_fix=True)
+    if lost_at := health.lost_at:
         yield Note(
             f"postgres: started EMPTY at {shown(lost_at)}; earlier tasks and definitions are gone",
             "new tasks run; a restore replaces them",

@@ -6,7 +6,6 @@ changes no verdict.
 """
 
 from rmqcluster.cluster.core.logins import accepts_logins, admits_all_clients
-from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import logins
 from rmqcluster.cluster.status.members import known_views
@@ -62,8 +61,5 @@ def _reaches_all_peers(picture: Picture, member: MemberStatus) -> bool:
 def _were_vhosts_seen_to_serve(picture: Picture) -> bool:
     """Tell whether a recent inspection has shown that no running member refuses clients, as for a stopped vhost."""
     if picture.coordinator is None or any(uninspected(picture)):
-        return False
-    # A lease holder that does not know this repair is of an earlier release, which does not check the vhosts.
-    if OperationKind.RESTART_VHOSTS not in picture.coordinator.operations:
         return False
     return not any(note.kind is NoteKind.REFUSING for note in picture.coordinator.notes)

@@ -19,7 +19,7 @@ _LABELS = {RiskKind.CA: "the CA", RiskKind.CERTIFICATE: "the certificate"}
 def expired_kind(member: MemberStatus) -> RiskKind | None:
     """Return which of the member's CA and certificate is known to have expired, if any. The CA comes first.
 
-    An earlier release reports only that less than a day is left, so a failed handshake has to confirm the expiry.
+    If one of its files is unreadable, only the days left are known, so a failed handshake has to confirm the expiry.
     """
     if member.expired is not None:
         return next((kind for kind in _LABELS if kind in member.expired), None)

@@ -75,8 +75,6 @@ class Sources:
     named: frozenset[str] = frozenset()  # further members known to a supervisor
     past: Past = field(default_factory=Past)  # a summary of the history
     cluster_id: str | None = None  # if it is known from elsewhere than Redis
-    postgres: str = ""  # what is wrong with PostgreSQL; earlier releases had this in place of `tasks.postgres`
-    tasks_lost: str = ""  # when PostgreSQL started empty; earlier releases had this in place of `tasks.lost_at`
     # For each member that is known not to run, the command that starts it.
     start_commands: Mapping[str, str | Command] = field(default_factory=dict)
     # The shell for which the commands in the advice are written.

@@ -176,7 +176,7 @@ def queues(picture: Picture) -> Iterator[Note]:
         if is_converting and note.kind in PASSING_NOTES:
             continue
         if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
-            continue  # This note is meant for older releases, and `single_copies.py` says more.
+            continue  # Rolling update from 0.18.2: only it sends this note, and `single_copies.py` says more.
         advice = _on_swarm(note.do) if has_copied_definitions else note.do
         if note.kind.disruptive and not (all_ready and is_fresh):
             advice = "check these queues again once all members are back" if is_fresh else ""

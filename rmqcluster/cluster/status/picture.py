@@ -253,10 +253,7 @@ class Picture:
 
     @property
     def single_copies(self) -> SingleCopies | None:
-        """The durable queues that have only one copy.
-
-        This is None before the first inspection, and while a member of an older release holds the lease.
-        """
+        """The durable queues that have only one copy. This is None before the first inspection."""
         return self.coordinator.single_copies if self.coordinator is not None else None
 
     @property

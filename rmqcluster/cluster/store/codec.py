@@ -24,14 +24,17 @@ from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.model import Announcement, ChangeNote, Claim, Lease, NameOwner, Record
 from rmqcluster.cluster.core.operations import Operation
 from rmqcluster.cluster.core.remark_parts import parts_of
-from rmqcluster.cluster.core.remarks import LATER_NOTES, Blocker, QueueNote
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malformed, Part, maybe, number, seconds
-from rmqcluster.cluster.store.workload import stored_gaps
 
 VERSION = 2
 VALUE_LIMIT_BYTES = 64 * 1024
 MAC = ',"mac":"'
+# Rolling update from 0.18.2: without these fields, it takes the writer for a release that is older than itself.
+_CONSTANT_FIELDS: dict[type, dict[str, object]] = {
+    Announcement: {"renews_operations": True},
+    WorkloadReport: {"later_unchecked": (), "checks_dead_letters": True},
+}
 
 Plain = int | float | str | list[Any]  # stored in the field `value`
 Signed = Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operation | WorkloadReport | Plain
@@ -117,33 +120,27 @@ def _mac(key: str, body: str, cookie: Secret) -> str:
 def _remark_fields(announcement: Announcement) -> dict[str, object]:
     """Return the JSON fields for an announcement's *remarks*: its hold, queue notes and blockers (`findings`).
 
-    Each remark is stored as plain text, which every release can read. Its kind, commands and parts go into parallel
-    fields. Newer kinds of notes get a list of their own, because earlier releases take an unknown note for a fault.
+    Each remark is stored as plain text, with its kind and its parts in parallel fields.
     """
     hold = announcement.held
-    fields: dict[str, object] = {"held": hold and str(hold), "held_kind": hold and hold.kind}
-    if hold:
-        fields["held_commands"] = hold.commands
-        fields["held_parts"] = parts_of(hold)
-    notes = announcement.notes[:REMARKS_LIMIT]
-    lists: dict[str, Sequence[QueueNote | Blocker]] = {"findings": announcement.findings[:REMARKS_LIMIT]}
-    lists["notes"] = [note for note in notes if note.kind not in LATER_NOTES]
-    if later_notes := [note for note in notes if note.kind in LATER_NOTES]:
-        lists["later_notes"] = later_notes
-    for name, remarks in lists.items():
-        fields[name] = [printable(str(remark), REMARK_LIMIT) for remark in remarks]
-        fields[f"{name}_kinds"] = [remark.kind for remark in remarks]
-        if queue_notes := [remark for remark in remarks if isinstance(remark, QueueNote)]:
-            fields[f"{name}_commands"] = [note.commands for note in queue_notes]
-            fields[f"{name}_parts"] = [parts_of(note, REMARK_LIMIT) for note in queue_notes]
-    return fields
+    notes, findings = announcement.notes[:REMARKS_LIMIT], announcement.findings[:REMARKS_LIMIT]
+    return {
+        "held": hold and str(hold),
+        "held_kind": hold and hold.kind,
+        "held_parts": hold and parts_of(hold),
+        "notes": [printable(str(note), REMARK_LIMIT) for note in notes],
+        "notes_kinds": [note.kind for note in notes],
+        "notes_parts": [parts_of(note, REMARK_LIMIT) for note in notes],
+        "findings": [printable(str(finding), REMARK_LIMIT) for finding in findings],
+        "findings_kinds": [finding.kind for finding in findings],
+    }
 
 
 def _dump(value: Signed, until: float | None) -> str:
     """Encode `value` as JSON with its format version and expiry, but without a signature."""
     content = {"value": value} if isinstance(value, int | float | str | list) else _plain(value)
     content |= _remark_fields(value) if isinstance(value, Announcement) else {}
-    content |= stored_gaps(value) if isinstance(value, WorkloadReport) else {}
+    content |= _CONSTANT_FIELDS.get(type(value), {})
     expiry = {} if until is None else {"until": round(until, 3)}
     return json.dumps({"v": VERSION, **content, **expiry}, separators=(",", ":"), default=_plain)
 

@@ -2,19 +2,33 @@
 
 import hmac
 import json
+import re
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.text import printable
-from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.store.fields import NUMBER_LIMIT
 
 TEXT_LIMIT = 1000  # characters
 WORD_LIMIT = 200
 # The kind that is shown for an event from outside the cluster, or from a release that did not sign its events.
 UNSIGNED = "unsigned"
+# Stored format: releases up to 0.6.0 wrote events without a code. By such an event's kind, this has a regular
+# expression for the start of its text, and the code that this implies. The groups become its `values`.
+_CODES_BY_TEXT = {
+    "RemoveMember": (r"LOST ([^\s:]+):", Code.LOST),
+    "SetMaster": (r"master (\S+) \(was (\S+)\)", Code.MOVED),
+    "pause": (r"until (.{20})", Code.PAUSED),
+    "ReleaseLease": (".*majority", Code.MINORITY),
+    "stop": ("stop requested$", Code.STOP_REQUESTED),
+    "refused": ("it was requested long before", Code.LATE),
+    "done": ("more replicas have to move", Code.UNFINISHED),
+    "boot": ("this volume was restored from an older copy", Code.RESTORED),
+}
 Row = tuple[str, Mapping[str, str] | None]  # a stream entry as redis-py returns it: its ID and its fields
 
 
@@ -73,7 +87,14 @@ def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secre
         code=code,
         values=tuple(values),
     )
-    return event if "code" in fields else older_releases.with_code(event)
+    return event if "code" in fields else with_code(event)
+
+
+def with_code(event: Event) -> Event:
+    """Return an event that was stored without a code, with the code and values that its kind and text imply, if any."""
+    phrase, code = _CODES_BY_TEXT.get(event.kind, ("", ""))
+    match = re.match(phrase, event.text)
+    return replace(event, code=code, values=match.groups()) if match else event
 
 
 def _number(text: str) -> int:

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rmqcluster.base.text import TEXT_LIMIT, is_node_name, printable
-from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.hosts import own_address
@@ -33,7 +32,8 @@ from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import MemberCount, OnlyCopies, SingleCopies
-from rmqcluster.cluster.core.remark_parts import RemarkPart
+from rmqcluster.cluster.core.remark_parts import RemarkPart, read_blocker, read_hold, read_note
+from rmqcluster.cluster.core.remarks import QueueNote
 from rmqcluster.cluster.core.risks import LastBackup
 
 NAMES_LIMIT = 256  # the most node names that are read: a cluster's members, with room for other nodes
@@ -125,7 +125,7 @@ def record(kind: Callable[..., T], fields: Mapping[Part, str], later: Mapping[Pa
     """Return a validator that reads a JSON object, and calls `kind` with its fields as keyword arguments.
 
     `fields` maps each validator to the names of the fields that it checks, separated by spaces. A missing one is
-    validated as null. `later` does the same for fields that earlier releases do not write: if one of those is missing
+    validated as null. `later` does the same for optional fields: if one of those is missing
     or null, `kind` is called without it.
     """
     required = {name: part for part, names in fields.items() for name in names.split()}
@@ -152,32 +152,28 @@ def _checked(value: Any, is_valid: bool, expected: str) -> Any:
     return value
 
 
-def _build_announcement(held: str | None, held_kind: str | None = None, **fields: Any) -> Announcement:
+def _build_announcement(
+    held: str | None, held_kind: str | None = None, held_parts: Any = None, **fields: Any
+) -> Announcement:
     """Build an Announcement from its validated fields.
 
     Its *remarks* (the hold, the queue notes and the findings) are stored as texts, with their kinds and parts in
-    parallel fields. They are put together again here. An earlier release stores only the texts, from which
-    `older_releases` infers the rest.
+    parallel fields. They are put together again here.
     """
-    for name in ("notes", "later_notes"):
-        kinds = _pop_parallel_list(fields, name, "kind")
-        commands = _pop_parallel_list(fields, name, "command")
-        parts = _pop_parallel_list(fields, name, "part")
-        fields[name] = tuple(map(older_releases.note, fields.get(name, ()), kinds, commands, parts))
-    fields["notes"] += fields.pop("later_notes")
+    notes: list[QueueNote] = []
+    for name in ("notes", "later_notes"):  # Rolling update from 0.18.2: it has some kinds in `later_notes`.
+        kinds, parts = _pop_parallel_list(fields, name, "kind"), _pop_parallel_list(fields, name, "part")
+        notes += map(read_note, fields.pop(name, ()), kinds, parts)
     kinds = _pop_parallel_list(fields, "findings", "kind")
-    fields["findings"] = tuple(map(older_releases.blocker, fields.get("findings", ()), kinds))
-    fields.setdefault("crash_loop", older_releases.is_crash_loop(fields.get("trouble", "")))
-    held_commands = fields.pop("held_commands", None)
-    held_parts = fields.pop("held_parts", None)
-    hold = None if held is None else older_releases.hold(held, held_kind, held_commands, held_parts)
-    return Announcement(held=hold, **fields)
+    findings = tuple(map(read_blocker, fields.pop("findings", ()), kinds))
+    hold = None if held is None else read_hold(held, held_kind, held_parts)
+    return Announcement(held=hold, notes=tuple(notes), findings=findings, **fields)
 
 
 def _pop_parallel_list(fields: dict[str, Any], name: str, attribute: str) -> Any:
     """Remove and return the list that holds one `attribute` (such as the kind) for each remark in the field `name`.
 
-    If an earlier release left that list out, each remark gets None.
+    If that list is missing, each remark gets None.
     """
     count = len(fields.get(name, ()))
     entries = fields.pop(f"{name}_{attribute}s", [None] * count)
@@ -199,7 +195,6 @@ def _short_texts(value: Any) -> tuple[str, ...]:
 
 _each_short_text = each(partial(text, characters=_SHORT_CHARACTERS))
 _remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
-_commands = each(text, REMARKS_LIMIT)
 remark_parts = each(record(RemarkPart, {word: "kind", text: "text"}))
 _member_count = record(MemberCount, {node: "node", number: "messages"})
 _single_copies = record(
@@ -248,16 +243,14 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short_texts: "alarms"})): "view",
     },
     {
-        flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before renews_operations",
-        text: "trouble held_kind origin applications damage pending_version",
+        flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before",
+        text: "trouble held_kind origin applications damage pending_version release",
         record(DiskHealth, {word: "state", text: "path error"}, {word: "shortage"}): "disk_health",
         word: "seen_cluster_id",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
         _remarks: "notes findings later_notes",
         _short_texts: "hosts covers notes_kinds findings_kinds later_notes_kinds stuck_queues",
-        _commands: "held_commands",
-        each(_commands, REMARKS_LIMIT): "notes_commands later_notes_commands",
         remark_parts: "held_parts",
         each(remark_parts, REMARKS_LIMIT): "notes_parts later_notes_parts",
         _tls: "tls",

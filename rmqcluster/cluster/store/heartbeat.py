@@ -93,7 +93,7 @@ def _write_operation_again(contents: Contents, me: Actor, heartbeat: Heartbeat) 
 
 
 def _renew_operation(contents: Contents, me: Actor, operation_id: str) -> None:
-    """Renew the record if it has this id. Its deadline never comes closer, as an earlier release may rely on it."""
+    """Renew the record if it has this id. That never brings its deadline closer."""
     operation = contents.operation if operation_id else None
     if operation is not None and operation.id == operation_id:
         seconds = max(renewal_seconds(operation.kind, me.policy), contents.seconds_left(contents.keys.operation) or 0.0)

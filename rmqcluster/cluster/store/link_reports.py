@@ -46,9 +46,7 @@ _link = record(
     {seconds: "small_seconds large_seconds", flag: "has_connected"},
 )
 _needs = record(
-    Needs,
-    {_labels_by_node: "voters", text: "only_copy", number: "clients", maybe(_labels_by_node): "used_copies"},
-    {flag: "has_unnamed_links"},
+    Needs, {_labels_by_node: "voters used_copies", text: "only_copy", number: "clients", flag: "has_unnamed_links"}
 )
 _report = record(
     LinkReport,

@@ -27,33 +27,11 @@ from rmqcluster.cluster.store.fields import (
 
 BYTES_MAX = 2 * 1024 * 1024
 _KINDS = frozenset(kind.value for kind in reports.WarningKind)
-_LATER_KINDS = (reports.WarningKind.REFUSED,)  # the kinds of warnings that release 0.14 does not know
-_EARLIER_RELEASE = "the member that reports runs an earlier release"
 
 
-def stored_gaps(report: reports.WorkloadReport) -> dict[str, object]:
-    """Split the report's gaps into the JSON fields `unchecked` and `later_unchecked`.
-
-    A gap that concerns only the later kinds goes into the second field, which earlier releases ignore. They would
-    otherwise show it as a gap without any kind. The field `checks_dead_letters` is missing in the reports of the
-    releases without that kind.
-    """
-    later_gaps = [gap for gap in report.unchecked if set(gap.kinds) <= set(_LATER_KINDS)]
-    other_gaps = [gap for gap in report.unchecked if gap not in later_gaps]
-    return {"unchecked": other_gaps, "later_unchecked": later_gaps, "checks_dead_letters": True}
-
-
-def _with_later_gaps(**fields: Any) -> reports.WorkloadReport:
-    """Build the report, and merge its two fields of gaps.
-
-    If a field is missing, an earlier release wrote the report, and did not check the kinds that came with it.
-    """
-    unknown_kinds = () if "later_unchecked" in fields else _LATER_KINDS
-    held_kind = () if fields.pop("checks_dead_letters", False) else (reports.WarningKind.DEAD_LETTERS,)
-    fields["unchecked"] += fields.pop("later_unchecked", ())
-    if kinds := (*unknown_kinds, *held_kind):
-        fields["unchecked"] += (reports.Unchecked(kinds, _EARLIER_RELEASE),)
-    return reports.WorkloadReport(**fields)
+def _with_later_gaps(unchecked: Any, later_unchecked: Any = (), **fields: Any) -> reports.WorkloadReport:
+    """Build the report. Rolling update from 0.18.2: it has some of its gaps in a second field."""
+    return reports.WorkloadReport(unchecked=unchecked + later_unchecked, **fields)
 
 
 def _name(value: object) -> str:
@@ -94,37 +72,16 @@ def _of_known_kinds(part: Part) -> Part:
     return lambda value: tuple(part(entry) for entry in each(lambda entry: entry)(value) if is_known(entry))
 
 
-def _with_follow_up(**fields: Any) -> reports.WorkloadWarning:
-    """Build a warning. If it has no `follow_up`, as in release 0.12, derive that from its `basis`."""
-    if "follow_up" not in fields:
-        fields["follow_up"] = _from_basis(fields["kind"], fields["basis"])
-    return reports.WorkloadWarning(**fields)
-
-
-def _from_basis(kind: reports.WarningKind, basis: str) -> reports.FollowUp:
-    """Parse `basis`, the space-separated text in which release 0.12 stored what a rule needs to follow its warning."""
-    match kind, basis.split(" "):
-        case reports.WarningKind.ALARM, [scale] if scale.isdecimal():
-            return reports.FollowUp(scale=int(scale))
-        case reports.WarningKind.BACKLOG, [peak] if peak.isdecimal():
-            return reports.FollowUp(peak=int(peak))
-        case reports.WarningKind.CONNECTIONS, [measure, address, peak] if peak.isdecimal():
-            return reports.FollowUp(measure=measure, address=address, peak=int(peak))
-        case reports.WarningKind.UNACKNOWLEDGED, holders if basis:
-            return reports.FollowUp(holders=tuple(holders))
-    return reports.FollowUp()
-
-
 _follow_up = record(
     reports.FollowUp, {maybe(_amount): "scale peak", _name: "measure address", each(_name): "holders", flag: "is_limit"}
 )
 _subject = record(reports.Subject, {one_of(reports.SubjectType): "type", _name: "vhost name"})
 _warning = record(
-    _with_follow_up,
+    reports.WorkloadWarning,
     {
         one_of(reports.WarningKind): "kind",
         _subject: "subject",
-        _sentence: "text culprit member basis",
+        _sentence: "text culprit member",
         each(record(reports.Client, {_name: "account address connection"})): "clients",
         each(record(reports.RemedyStep, {_sentence: "text command row", flag: "names_client"})): "remedy",
         each(_subject): "queues",
@@ -145,10 +102,9 @@ _queue = record(
     reports.BusyQueue,
     {
         _name: "vhost name type",
-        maybe(_amount): "ready unacknowledged consumers",
+        maybe(_amount): "ready unacknowledged consumers held_dead_letters",
         maybe(seconds): "publish_rate deliver_rate ack_rate redeliver_rate",
     },
-    later={_amount: "held_dead_letters"},
 )
 _account = record(
     reports.BusyAccount,
@@ -171,5 +127,5 @@ read = record(
         each(_queue): "queues",
         each(_account): "accounts",
     },
-    later={each(_unchecked): "later_unchecked", flag: "checks_dead_letters"},
+    later={each(_unchecked): "later_unchecked"},
 )

@@ -111,7 +111,7 @@ def _by_topic(
         if isinstance(finding, WorkloadWarning) and not intended.is_intended(sample.intended, finding):
             is_passed_on = bool(finding.id)  # an active warning that a rule repeats, whose remedy is complete
             warning = finding if is_passed_on else remedies.completed(finding, cluster)
-            shown.setdefault(_topic(warning), replace(warning, basis=warning.follow_up.as_basis()))
+            shown.setdefault(_topic(warning), warning)
     return shown
 
 

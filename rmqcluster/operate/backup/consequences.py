@@ -58,7 +58,7 @@ def not_saved(contents: Inventory) -> Iterator[Consequence]:
         yield Consequence(ConsequenceKind.HELD, "", "MQTT's retained messages are not in the backup")
     if contents.is_exact:
         return
-    why = contents.why_inexact or "the members run an earlier rmqcluster"
+    why = contents.why_inexact
     for section in ("exchanges", "queues", "bindings"):
         for row in filter(is_ambiguous, contents.rows(section)):
             text = f"the types of the arguments of the {in_words(section, row)} could not be read: {why}"

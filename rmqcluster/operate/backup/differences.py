@@ -139,8 +139,7 @@ def _impossible(
             if str(exchange_type) not in exchange_types:
                 return f"this cluster has no exchange type {exchange_type}; enable its plugin on all members"
     if EXACT in row and is_ambiguous(row) and not running.is_exact:
-        why = running.why_inexact or "the members run an earlier rmqcluster"
-        return f"its arguments have types that only RabbitMQ's own tools can write: {why}"
+        return f"its arguments have types that only RabbitMQ's own tools can write: {running.why_inexact}"
     return ""
 
 

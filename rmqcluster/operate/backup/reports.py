@@ -10,7 +10,7 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 
-from rmqcluster.base.commands import BUILD_UP, ToolCommand, shell_word, with_names
+from rmqcluster.base.commands import ToolCommand, shell_word, with_names
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.status.format import duration
 from rmqcluster.operate.backup import message_reports
@@ -44,10 +44,10 @@ def incomplete_text(file: Path, taken: Taken) -> str:
     """Return the message that says what an incomplete backup lacks."""
     names = ", ".join(printable(str(reference), 80) for reference in taken.lacking[:NAMED_MAX])
     place = f" to {taken.set_aside} ({file} is unchanged)" if taken.set_aside else ""
-    summary = f"the backup is written{place}, but lacks {names or 'internal exchanges, if there are any'}"
-    if taken.contents.omits_internal_exchanges:
-        return f"{summary}: the stack runs an earlier rmqcluster. Type:  {BUILD_UP}"
-    return f"{summary}, which RabbitMQ refers to and does not list. A restore skips the definitions that need them"
+    return (
+        f"the backup is written{place}, but lacks {names}, which RabbitMQ refers to and does not list. "
+        "A restore skips the definitions that need them"
+    )
 
 
 def inexact_text(taken: Taken) -> str:

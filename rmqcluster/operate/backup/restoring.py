@@ -314,7 +314,7 @@ def _restore_definitions(
             for deviation in deviations(saved, running)
             if deviation.effect is Effect.ADD and _key(deviation) in awaited_keys
         )
-        return [deviation for deviation in missing if not _may_be_unseen(deviation, running)]
+        return [deviation for deviation in missing if not _may_be_unseen(deviation)]
 
     # RabbitMQ may continue an import after it has answered, and it silently skips some rows.
     reason = "RabbitMQ took the import, but has not created it; see its log"
@@ -326,15 +326,13 @@ def _key(deviation: Deviation) -> tuple[str, str]:
     return deviation.section, identity(deviation.section, deviation.row)
 
 
-def _may_be_unseen(deviation: Deviation, running: Inventory) -> bool:
+def _may_be_unseen(deviation: Deviation) -> bool:
     """Tell whether this row may be missing from the cluster's definitions although its import has succeeded.
 
     A queue or exchange may have expired or deleted itself, with its bindings, and a shovel may have finished. So this
-    is true of all bindings and parameters. Containers of an earlier release may not list an internal exchange.
+    is true of all bindings and parameters.
     """
-    if deviation.section in ("bindings", "parameters") or (
-        deviation.row.get("internal") and running.omits_internal_exchanges
-    ):
+    if deviation.section in ("bindings", "parameters"):
         return True
     return bool(deviation.row.get("auto_delete")) or "x-expires" in (deviation.row.get("arguments") or {})
 

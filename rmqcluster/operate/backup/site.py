@@ -52,7 +52,7 @@ class BackupSite:
     def contents(self, *extras: str) -> Inventory:
         """Read the inventory of the running cluster.
 
-        `extras` may be `brokers.EXACT_ROWS` and `brokers.EXCHANGE_TYPES`. Containers of an earlier release ignore them.
+        `extras` may be `brokers.EXACT_ROWS` and `brokers.EXCHANGE_TYPES`.
         """
         try:
             return parse_contents(self.ask("read", extras))

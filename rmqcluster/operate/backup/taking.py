@@ -54,7 +54,7 @@ class Taken:
 
     @property
     def is_complete(self) -> bool:
-        return not self.lacking and not self.contents.omits_internal_exchanges
+        return not self.lacking
 
 
 def take(site: BackupSite, file: Path, *, with_tasks: bool, messages: MessageOptions | None = None) -> Taken:
@@ -131,14 +131,13 @@ def _write(
 ) -> Taken:
     """Write the backup to `stream`, and return its description."""
     database, dumped = (None, None) if isinstance(source, str) else source
-    has_internal_exchanges = not contents.omits_internal_exchanges
     manifest = Manifest(
         at,
         contents.cluster_id,
         __version__,
         contents.version,
         dumped,
-        has_internal_exchanges,
+        contents.internal_exchanges_included,
         contents.is_exact,
         queues is not None,
     )

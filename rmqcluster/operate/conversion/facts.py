@@ -85,7 +85,6 @@ class ConversionFacts:
     alarms: Sequence[str] = ()  # such as "disk rabbit@a"
     default: str = CLASSIC  # the default queue type of the vhosts that have none of their own
     mark: object = None  # the value of the global parameter that marks queues as classic on purpose
-    older_members: Sequence[str] = ()  # members whose release of rmqcluster does not know conversions
     queue_count: int = 0  # in all vhosts
     plugins: Sequence[str] | None = ()  # those enabled on any member; None if a member did not answer
     has_khepri: bool | None = None

@@ -452,9 +452,6 @@ def cluster_refusals(facts: ConversionFacts, needed: int, less: str) -> Iterator
     """
     if len({series(member.version) for member in facts.members if member.version}) > 1:
         yield Concern(ConcernKind.VERSION, "the members run different series of RabbitMQ", "finish the upgrade first")
-    if facts.older_members:
-        problem = f"an earlier release of rmqcluster runs on {listed(tuple(facts.older_members))}"
-        yield Concern(ConcernKind.OLDER_RELEASE, problem, "update all members first")
     for member in facts.members:
         if member.version is None:
             yield Concern(ConcernKind.MEMBER, f"{member.name} is down or does not answer", f"see: {STATUS}")

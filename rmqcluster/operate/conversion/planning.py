@@ -5,14 +5,13 @@ finds about disconnecting the clients.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
 from rmqcluster.broker.definitions.mistakes import is_queue_argument
 from rmqcluster.broker.definitions.reading import load
 from rmqcluster.cluster.control import members
-from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
@@ -111,11 +110,10 @@ def read_facts(session: Session, vhosts: Collection[str] | None) -> ConversionFa
     )
     if announced_facts.is_too_old:  # Such a RabbitMQ lacks functions that the expression calls.
         return announced_facts
-    older_members = members.unaware_of(view, OperationKind.CONVERT)
     evaluate = evaluator(session, cookie)
     nodes = preferring(members.serving(view), session.settings.node)
 
     def inspect(node: str) -> ConversionFacts:
         return conversion_facts.parse(evaluate(node, expression, conversion_facts.DEADLINE_SECONDS))
 
-    return replace(first_evaluation(nodes, inspect, "the queues could not be inspected"), older_members=older_members)
+    return first_evaluation(nodes, inspect, "the queues could not be inspected")

@@ -32,7 +32,6 @@ from rmqcluster.cluster.control import members
 from rmqcluster.cluster.core.adoption import NOT_ADOPTED, is_pending
 from rmqcluster.cluster.core.differences import MemberFiles
 from rmqcluster.cluster.core.model import StoreView
-from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.deploy.rollout.model import DefinitionsPlan
@@ -76,15 +75,10 @@ def source_in(content: bytes, vhost: str, quorum_vhosts: tuple[str, ...]) -> Def
 def examine(session: Session, source: DefinitionsSource, applications: tuple[Account, ...] | None = None) -> Examined:
     """Compare `source` and any `applications` with the running cluster, and plan the conversions that are needed.
 
-    Raises OperationRefused if a member runs too old a release or the cluster awaits adoption, and Busy if the cluster
-    has not been provisioned yet. Errors from reading Redis or the brokers pass through.
+    Raises OperationRefused if the cluster awaits adoption, and Busy if it has not been provisioned yet. Errors from
+    reading Redis or the brokers pass through.
     """
     view = session.store.snapshot()
-    if older_members := members.unaware_of(view, OperationKind.APPLY):
-        explanation = (
-            "take definitions only from their own file: give all members the file, and restart them one by one"
-        )
-        raise OperationRefused(f"{', '.join(older_members)} run an earlier rmqcluster, and {explanation}")
     if is_pending(view.announcements.values()):
         raise OperationRefused(from_member(NOT_ADOPTED))
     broker = live.parse(on_a_broker(session, view, live.EXPRESSION))

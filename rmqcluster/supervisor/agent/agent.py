@@ -328,11 +328,7 @@ class Agent:
             self._notes_basis = (observation.queues_at, alarms)
             self._full_queues = queue_notes.full(observation.queues, self._full_queues)
             self._queue_notes = queue_notes.in_words(
-                observation.queues,
-                observation.policy.replicas,
-                self._full_queues,
-                alarms,
-                has_older_member=repairs.is_restart_unknown(observation),
+                observation.queues, observation.policy.replicas, self._full_queues, alarms
             )
             self._diagnoses = repairs.diagnose(observation.queues)
             self._stuck_queues = queue_notes.stuck_labels(observation.queues)

@@ -88,7 +88,7 @@ class DiskProbe:
     def _shortage(self) -> DiskHealth | None:
         """Return the health of a volume that is out of space, inodes or quota, or None if it takes new files.
 
-        The state is UNKNOWN, because earlier releases would take a new state for a failed disk.
+        The state is UNKNOWN, because readers take a state that they do not know for a failed disk.
         """
         shortage = self._find_shortage(self._file.parent)
         return DiskHealth(DiskState.UNKNOWN, self._volume, f"run out of {shortage}", shortage) if shortage else None

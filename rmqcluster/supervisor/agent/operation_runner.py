@@ -125,7 +125,7 @@ class OperationRunner:
         """
         operation = act.operation
         try:
-            expires_at = self._clock.monotonic() + _renewal_seconds(operation, o)
+            expires_at = self._clock.monotonic() + operations.renewal_seconds(operation.kind, o.policy)
             self._still_mine(act, o)
             checks.check_progress(operation, o)
             with self._commands.within(partial(self._seconds_left, operation, expires_at)):
@@ -215,7 +215,8 @@ class OperationRunner:
         this member into its record. The record is renewed too, which voids any earlier decision that it is abandoned.
         """
         operation = act.operation
-        if not self._store.apply(RenewOperation(operation, _renewal_seconds(operation, observation))):
+        seconds = operations.renewal_seconds(operation.kind, observation.policy)
+        if not self._store.apply(RenewOperation(operation, seconds)):
             raise NotMine("its record is gone")
         lease = self._store.read_lease() if act.epoch else None
         if act.epoch and lease != (observation.store.lease if observation.store else None):
@@ -532,11 +533,3 @@ class OperationRunner:
             caveat += f"; these continue from a replica that may be OLD, and may deliver old messages again: {queues}"
         self._memory.unlisted_replicas = frozenset()
         return f"{self._me} continues alone as cluster {cluster_id[:8]}{caveat}"
-
-
-def _renewal_seconds(operation: Operation, observation: Observation) -> float:
-    """Return the time until the deadline that a step sets. Beside an earlier release, a later deadline stays."""
-    view = observation.store or StoreView()
-    seconds = operations.renewal_seconds(operation.kind, observation.policy)
-    all_renew = all(announced.renews_operations for announced in view.announcements.values())
-    return seconds if all_renew else max(seconds, view.operation_left_seconds)

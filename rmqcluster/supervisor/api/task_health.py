@@ -119,8 +119,7 @@ def _lost_at(address: Address) -> str | None:
     """Ask a scheduler when the task database was found to be lost.
 
     Return that time, "" if the database was not lost, or None if the scheduler gave no usable answer. Any result but
-    None shows that the scheduler has just logged in to PostgreSQL. Schedulers of earlier releases answer this request
-    too.
+    None shows that the scheduler has just logged in to PostgreSQL.
     """
     with suppress(OSError, http.client.HTTPException, KeyError, TypeError, ValueError):
         return str(_get(address, "/database")["lost_at"] or "")

@@ -17,10 +17,9 @@ from rmqcluster.broker.definitions import applied, large_parameters, reading
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.definitions.rows import key
 from rmqcluster.broker.definitions.translation_policies import copy_name
-from rmqcluster.cluster.core.differences import MemberFiles, member_files, stamp_wanted
+from rmqcluster.cluster.core.differences import MemberFiles, stamp_wanted
 from rmqcluster.errors import CommandFailed, OperationRefused
 from tests.broker.admin.mock_broker import Broker
-from tests.support.builders import monitor_builder, rule_builder
 from tests.support.builders.broker_given import ADMIN, DEFINITIONS, SETTINGS
 
 
@@ -406,29 +405,13 @@ def largest_parameter(broker):
     return max(len(json.dumps(row["value"])) for row in broker.of("global_parameters"))
 
 
-def test_a_large_record_is_split_except_beside_an_earlier_release(edited, monkeypatch):
-    whole = edited.ours
+def test_a_large_record_is_split(edited, monkeypatch):
     monkeypatch.setattr(large_parameters, "BYTES_MAX", 1000)
     holder = member(edited, with_ttl(1))
     assert holder.queues().needs_provisioning
     holder.provision("c1")
     assert largest_parameter(edited) <= 1000
     assert not holder.queues().needs_provisioning
-
-    holder = member(edited, with_ttl(1))
-    mixed = holder.members()._replace(has_earlier_release=True)
-    holder.members = lambda: mixed
-    assert holder.queues().needs_provisioning
-    holder.provision("c1")
-    assert (edited.ours, ttl_of(edited), holder.queues().needs_provisioning) == (whole, 2, False)
-    assert {row["name"] for row in edited.of("global_parameters")} == {"cluster_name", "rmqcluster"}
-
-
-@pytest.mark.parametrize("is_updated", [True, False])
-def test_an_earlier_release_is_recognised_by_its_announcement(is_updated):
-    releases = {rule_builder.A: True, rule_builder.B: True, rule_builder.C: is_updated}
-    announced = tuple(rule_builder.member(node, renews_operations=is_new) for node, is_new in releases.items())
-    assert member_files(monitor_builder.holder(announced=announced)).has_earlier_release == (not is_updated)
 
 
 def test_the_leftovers_in_a_split_record_are_pruned_once(monkeypatch):

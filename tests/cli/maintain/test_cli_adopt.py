@@ -60,7 +60,6 @@ def test_consent_is_asked_for_with_its_consequences(bench, run, inspected, monke
     ("of_c", "words"),
     [
         (None, f"no supervisor runs for {C}"),
-        ({"operations": frozenset()}, "an older rmqcluster"),
         ({"drained": True}, "all members have to serve"),
         ({"wanted": "other accounts"}, f"differ from those of {C}"),
     ],

@@ -43,7 +43,6 @@ def up_to_date(bench):
         (lost, "drain b", "rabbit@c does not report to Redis"),
         (healthy, "forget c", "rabbit@c is alive"),
         (up_to_date, "restart-broker b", ""),
-        (healthy, "restart-broker b", "an older rmqcluster"),
         (lost, "restart-broker b", "rabbit@c does not report to Redis: one member at a time"),
         (lost, "restart-broker c", "nothing might start its broker again"),
         (drained, "restart-broker c", "rabbit@b is in maintenance"),

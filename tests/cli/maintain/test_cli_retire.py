@@ -85,8 +85,6 @@ def c_is_down(bench):
         (c_is_down, ("retire", C), f"rmqcluster forget {C}"),
         (c_is_down, ("retire", B), f"{C} does not report to Redis"),
         (c_is_down, ("rebalance", "--replicas"), f"{C} does not report to Redis"),
-        (lambda bench: bench.write_heartbeat(B), ("retire", C), f"an older rmqcluster runs on {B}"),
-        (lambda bench: bench.write_heartbeat(B), ("rebalance", "--replicas"), f"an older rmqcluster runs on {B}"),
         (lambda bench: announce(bench, size=3), ("retire", B, C), f"first restart {A} with the new size"),
         (announce, ("retire", A, B, C), "no member would be left"),
         (lambda bench: bench.raw.flushall(), ("retire", C), "no confirmed member reports"),

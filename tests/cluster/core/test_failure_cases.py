@@ -5,9 +5,9 @@ import re
 import click
 import pytest
 
-from rmqcluster.base.commands import commands_in
 from rmqcluster.cli.main import cli
 from tests.support.builders.failure_cases import CASES, DOCUMENT, quoted, screen
+from tests.support.printed_commands import commands_in
 
 TEXT = DOCUMENT.read_text()
 MAINTENANCE = DOCUMENT.with_name("maintenance.md").read_text()

@@ -9,8 +9,8 @@ import pytest
 from rmqcluster.base.commands import Advice, ToolCommand, shell_word, with_names
 from rmqcluster.base.steps import LineKind, split_steps, step_lines, steps
 from rmqcluster.base.wrapping import wrapped
-from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.queues.notes import in_words
+from rmqcluster.cluster.core.remark_parts import read_note
 from rmqcluster.cluster.core.remarks import QueueNote
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.operate import status_sources
@@ -52,7 +52,6 @@ def test_a_name_gives_no_advice_to_a_note_that_has_none(name):
     note = QueueNote(f"DOWN: / {name} and 2 more")
 
     assert received(note) == note
-    assert older_releases.note(str(note)).do == ""
 
 
 def test_a_long_fact_does_not_cut_the_command_off():
@@ -71,7 +70,7 @@ def test_a_hold_keeps_its_steps_when_it_is_read_from_a_supervisor_without_redis(
 def test_a_part_of_a_later_release_is_shown_as_prose():
     parts = fields.remark_parts([{"kind": "fact", "text": "FULL"}, {"kind": "link", "text": "see the manual"}])
 
-    assert older_releases.note("", "trouble", parts=parts) == QueueNote("FULL", "see the manual")
+    assert read_note("", "trouble", parts) == QueueNote("FULL", "see the manual")
 
 
 @pytest.mark.parametrize("name", [*NAMES, *(f"\t{name}" for name in NAMES)])

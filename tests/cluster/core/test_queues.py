@@ -205,7 +205,7 @@ def test_what_dies_with_a_disk() -> None:
             report(classic("audit", "b"), classic("mail", "b"), classic("temporary", "b", durable=False), running="ac"),
             ("2 classic queues DOWN with rabbit@b: / audit, mail",),
         ),
-        (report(quorum("1", "a", declared_target=1)), ("1 single-replica queue: / 1",)),
+        (report(quorum("1", "a", declared_target=1)), ()),
         (
             report(quorum("1", "abd")),
             ("1 replica still listed on rabbit@d, no longer a member",),

@@ -5,10 +5,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.actions import Leave
 from rmqcluster.cluster.core.model import Decision, Observation
-from rmqcluster.cluster.core.remarks import Code, Hold, HoldKind
+from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.rules.engine import Rule, decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.cluster.status.causes import fix_of
@@ -53,18 +52,8 @@ def fires(number: int, o: Observation, *actions: type) -> Decision:
     assert decision.reason
     assert decision.code is not Code.FIXABLE or fix_of(decision.reason), "the status has no advice for it"
     assert without_words(decide(rules, garbled(o))) == without_words(decision), "it goes by wording"
-    assert decision.held is None or is_understood_by_older_releases(decision.held), "misread by older ones"
     assert number in MAY_LAST or has_an_end(rules, o), "a wait without an end"
     return decision
-
-
-def is_understood_by_older_releases(hold: Hold) -> bool:
-    """They know no damage. They permit `accept` for an old copy, so it must read as one exactly if that is advised."""
-    if hold.kind is HoldKind.DAMAGED:
-        hold = replace(hold, kind=HoldKind.OLD_COPY if " accept " in hold.do else HoldKind.OTHER)
-    if hold.kind not in older_releases.HOLDS.values():
-        hold = replace(hold, kind=HoldKind.OTHER)
-    return older_releases.hold(str(hold)) == hold
 
 
 def has_an_end(rules: Sequence[Rule], o: Observation) -> bool:

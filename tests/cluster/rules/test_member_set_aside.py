@@ -106,7 +106,7 @@ def test_the_end_yields_whose_absence_costs_less(changes) -> None:
         (limps(b=NEEDS_A), "/ pair has no majority"),
         (limps(a={"needs": None}), "queues of rabbit@a have not been read"),
         (limps(c={"needs": None}), "queues of rabbit@c have not been read"),
-        (limps(c=None), "earlier release"),
+        (limps(c=None), "is not heard"),
         (limps(c={"is_up": False}), "no sound majority"),
         (limps(c={"stalled_percent": 30}), "no sound majority"),
         (limps(c={"links": ()}), "no sound majority"),

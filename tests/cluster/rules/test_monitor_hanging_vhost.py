@@ -2,16 +2,11 @@
 
 from dataclasses import replace
 
-from rmqcluster.base.steps import LineKind, StepLine, split_steps
 from rmqcluster.cluster.core import repairs
-from rmqcluster.cluster.core.model import Disk, Marker, Stage
-from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues import part_faults
 from rmqcluster.cluster.core.queues.facts import GAP_SECONDS, QueueHistory
-from rmqcluster.cluster.core.queues.notes import in_words
 from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, WORK_STEP, DownPart, PartKind, PartState
 from rmqcluster.cluster.core.remarks import NoteKind
-from tests.support.builders.failure_cases import ID, M1, M2, M3, observed, reading, said
 from tests.support.builders.rule_builder import B, C, queue, report
 
 INTERVAL = 30.0
@@ -66,24 +61,3 @@ def test_a_member_is_left_alone_while_another_of_its_vhosts_may_progress():
 
 def test_one_member_is_advised_at_a_time():
     assert restarts([[recovering(0, B), recovering(0, C)]] * UNTIL_HUNG) == [f"restart-broker {B}"]
-
-
-def test_beside_an_older_member_the_advice_is_to_halt_the_broker_by_hand():
-    notes = in_words(judged([[recovering(0)]] * UNTIL_HUNG), has_older_member=True)
-    [note] = [note for note in notes if note.kind is NoteKind.STUCK]
-    [[prose, command]] = split_steps([note.do])
-
-    assert prose.text.endswith("have caught up:")
-    assert command == StepLine(f"rabbitmqctl -n {C} eval '{part_faults.HALT_SOON}.'", LineKind.COMMAND)
-    assert len(str(note)) < 400  # where a note is cut off
-
-
-def test_one_member_that_does_not_announce_the_restart_makes_it_unknown():
-    current = frozenset(OperationKind)
-
-    def is_unknown(operations_of_third):
-        store = reading(said(M1), said(M2, operations=current), said(M3, operations=operations_of_third))
-        return repairs.is_restart_unknown(observed(M1, Disk(True, Marker(ID, Stage.MEMBER, 1)), store))
-
-    assert is_unknown(current - {OperationKind.RESTART_BROKER})
-    assert not is_unknown(current)

@@ -39,12 +39,9 @@ JOIN = operation(OperationKind.JOIN, C, ready=True)
 OWN_JOIN = operation(OperationKind.JOIN, A, ready=True)
 
 
-def watching(o, record, unrenewed=LAPSE, unchanged=0.0, older=()):
+def watching(o, record, unrenewed=LAPSE, unchanged=0.0):
     """`o` with this record, which was last renewed and last advanced so many seconds ago."""
-    announcements = {
-        node: replace(announced, renews_operations=node not in older)
-        for node, announced in {A: member(A), **o.store.announcements}.items()
-    }
+    announcements = {A: member(A), **o.store.announcements}
     return o.but(
         store=replace(o.store, operation=record, announcements=announcements),
         operation_watch=OperationWatch(record, NOW - unrenewed, NOW - unchanged),
@@ -115,14 +112,6 @@ def test_704_needs_a_heartbeat_from_after_the_last_renewal():
 
 def test_704_leaves_a_command_its_record():
     assert stays(watching(holder(), operation(OperationKind.CONVERT, "", why="/fog"), 200.0))
-
-
-def test_704_expects_no_renewal_from_an_earlier_release():
-    assert stays(watching(holder(), GROW, 200.0, older=[C]))
-    assert stays(watching(holder(lease=LEASE_OF_B), JOIN, 200.0, older=[B]))
-    assert stays(watching(holder(lease=LEASE_OF_B), replace(JOIN, ready=False), 200.0, older=[B]))
-    assert stays(watching(c_wiped(), operation(OperationKind.RECOVER, C), 200.0, older=[C]))
-    fires(704, watching(c_wiped(), GROW, older=[C]), act.EndOperation)
 
 
 def test_a_running_step_is_renewed_without_lease_redis_or_progress():

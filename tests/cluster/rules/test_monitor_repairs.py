@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.cluster.core import actions as act
-from rmqcluster.cluster.core import older_releases, repairs
+from rmqcluster.cluster.core import repairs
 from rmqcluster.cluster.core.model import ChangeNote
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
 from rmqcluster.cluster.core.queues.facts import STUCK_SECONDS, QueueHistory
@@ -108,12 +108,6 @@ def test_the_operator_gets_the_whole_command_when_no_repair_follows(o):
     assert repairs.MOVE_COORDINATOR in do
     assert not shown.next
     assert len(str(notes_of(o)[0])) <= REMARK_LIMIT
-
-
-def test_a_due_repair_degrades_for_older_releases_too():
-    text = str(notes_of(seeing())[0])
-    assert older_releases.note(text).kind is NoteKind.STUCK
-    assert not older_releases.note(text, "a kind that they do not know").kind.harmless
 
 
 def test_the_manual_has_the_same_command():

@@ -1,14 +1,12 @@
 """The costs that any member has seen keep a member that limps in service."""
 
-import json
-
 import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core import limping
 from rmqcluster.cluster.core.links import Needs
 from rmqcluster.cluster.rules.set_aside import yields
-from rmqcluster.cluster.store import codec, link_reports
+from rmqcluster.cluster.store import link_reports
 from tests.support.builders.link_builder import BOTH_LINKS_OF_A, reports, with_links
 from tests.support.builders.rule_builder import A, B, C
 
@@ -28,7 +26,6 @@ def limps(**changes):
     ("changes", "obstacle", "drain_overrules"),
     [
         ({"b": uses_mail_on(A)}, f"{A} has the only copy of the queue / mail", True),
-        ({"b": {"needs": Needs(used_copies=None)}}, f"{B} runs an earlier release", True),
         ({"a": UNNAMED_LINKS}, f"the federation links on {A} would lose messages", False),
     ],
 )
@@ -52,12 +49,8 @@ def test_the_other_end_of_a_single_link_yields_instead(changes):
     assert limping.limping(with_links(reports({A, B}, **changes))) == A
 
 
-def test_the_costs_travel_and_are_unknown_in_the_report_of_an_earlier_release():
+def test_the_costs_travel():
     needs = Needs(used_copies=((B, "/ mail"),), has_unnamed_links=True)
     signed = link_reports.encode([(reports(a={"needs": needs}).reports[A], 0.0)], "nonce", COOKIE)
-    [[report, age]] = json.loads(signed)["value"]
-    del report["needs"]["used_copies"], report["needs"]["has_unnamed_links"]
-    of_earlier_release = codec.sign("links nonce", [(report, age)], None, COOKIE)
 
     assert link_reports.decode(signed, "nonce", [COOKIE])[0][0].needs == needs
-    assert link_reports.decode(of_earlier_release, "nonce", [COOKIE])[0][0].needs == Needs(used_copies=None)

@@ -33,7 +33,7 @@ def test_three_frozen_brokers_are_unavailable(asked_directly):
     assert 'rmqcluster_verdict{verdict="unavailable"} 1' in metrics_text(frozen, None, 0.0)
 
 
-def test_silent_brokers_of_an_earlier_release_are_unknown():
+def test_brokers_of_which_nobody_says_whether_they_answer_are_unknown():
     assert status(all_silent(None)).verdict is Verdict.UNKNOWN
 
 

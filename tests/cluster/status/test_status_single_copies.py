@@ -195,9 +195,8 @@ def test_one_member_is_told_why_and_given_no_command():
     )
 
 
-def test_an_older_lease_holder_leaves_the_count_unknown():
+def test_a_lease_holder_that_has_not_counted_leaves_the_count_unknown():
     found = status(store({A: replace(holder(SPOOL), single_copies=None), B: said(B), C: said(C)}))
-    assert found.notes == ("1 single-replica queue: /fog spool",)
     assert (found.as_json()["single_copies"], samples(found)) == (None, [])
 
 

@@ -1,6 +1,7 @@
-"""Nothing is decided by wording, and yet older releases find the phrases that they look for."""
+"""Nothing is decided by wording."""
 
 import json
+import re
 import runpy
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -10,13 +11,12 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.control import guards, pauses
-from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.model import ChangeNote, Exit, Policy
 from rmqcluster.cluster.core.queues.helpers import helper_name
 from rmqcluster.cluster.core.queues.migration import MigrationFacts
 from rmqcluster.cluster.core.queues.notes import in_words
 from rmqcluster.cluster.core.records import Event, Identity
-from rmqcluster.cluster.core.remarks import LATER_NOTES, Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
+from rmqcluster.cluster.core.remarks import Blocker, BlockerKind, Code, Hold, HoldKind, NoteKind, QueueNote
 from rmqcluster.cluster.rules.announcement import announcement as announce
 from rmqcluster.cluster.rules.announcement import troubles
 from rmqcluster.cluster.rules.engine import decide
@@ -26,12 +26,12 @@ from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.cluster.store import codec, events, fields
 from rmqcluster.deploy.rollout.survey import from_json, survey_of
 from tests.support.builders import failure_cases, status_builder
-from tests.support.builders.remark_builder import garbled, notes_as_sent
+from tests.support.builders.remark_builder import garbled
 from tests.support.builders.rule_builder import DATA, DOWN, broker, observe, queue, report
 from tests.support.builders.status_builder import BOOTING, A, B, C, coordinator, said, status, store, wiped
 from tests.support.wording_checks import judgement
 
-COOKIE, CODES = Secret("c"), ("held_kind", "notes_kinds", "findings_kinds", "crash_loop")
+COOKIE = Secret("c")
 EXIT = Exit(1, "no space left on the volume: /data")
 LOOP = "its broker exited 2 times, last: killed"
 HOLDS = [
@@ -102,41 +102,40 @@ def sent(announcement):
     return json.loads(codec.sign("key", announcement, None, COOKIE))
 
 
-def test_every_kind_is_read_alike_with_its_code_and_without(situations):
-    """Without the codes it is what older members send, and what they make of ours."""
+def test_every_hold_and_blocker_is_read_as_it_was_sent(situations):
     announced = [one for sources in situations if sources.store for one in sources.store.announcements.values()]
     for announcement in announced:
-        document = sent(announcement)
-        with_codes = fields.announcement(document)
-        assert (with_codes.held, with_codes.findings) == (announcement.held, announcement.findings)
-        if with_codes.held and with_codes.held.kind not in older_releases.HOLDS.values():  # it was `other` to them
-            with_codes = replace(with_codes, held=replace(with_codes.held, kind=HoldKind.OTHER))
-        assert fields.announcement({name: part for name, part in document.items() if name not in CODES}) == with_codes
+        read = fields.announcement(sent(announcement))
+        assert (read.held, read.findings) == (announcement.held, announcement.findings)
 
-    assert {one.held.kind for one in announced if one.held} >= set(older_releases.HOLDS.values())
-    assert {blocker.kind for one in announced for blocker in one.findings} == set(older_releases.BLOCKERS.values())
-    never_sent_without_code = {NoteKind.UNKNOWN, NoteKind.CONVERTING, NoteKind.REPAIR_DUE, *LATER_NOTES}
-    never_sent_without_code.add(NoteKind.REFUSING)
-    assert older_releases.note("any other fault").kind is NoteKind.TROUBLE
-    assert {note.kind for note in NOTES} == set(NoteKind) - never_sent_without_code - {NoteKind.TROUBLE}
-    assert notes_as_sent(TROUBLED, refusing=frozenset({"/fog full"}))
+    assert {blocker.kind for one in announced for blocker in one.findings} >= {blocker.kind for blocker in BLOCKERS}
 
 
-def test_an_unfinished_conversion_degrades_for_older_releases_too():
+def test_a_remark_without_a_kind_is_shown_and_permits_nothing():
+    document = sent(said(C, held=HOLDS[1], notes=NOTES[:1], findings=BLOCKERS[:1]))
+    read = fields.announcement({name: part for name, part in document.items() if not re.search("_kind|_parts", name)})
+
+    assert read.held == Hold(str(HOLDS[1]), kind=HoldKind.OTHER)
+    assert (read.notes[0].kind, read.findings[0].kind) == (NoteKind.UNKNOWN, BlockerKind.OPERATOR)
+
+
+def test_an_unfinished_conversion_degrades():
     (note,) = in_words(report(replace(queue(), name=helper_name("mail"))))
 
     assert (note.kind, note.kind.harmless) == (NoteKind.CONVERTING, False)
-    assert older_releases.note(str(note)).kind is NoteKind.TROUBLE
 
 
-def test_older_releases_do_not_see_later_notes_and_only_a_link_that_is_down_degrades():
+def test_of_drift_leftovers_and_a_migration_only_a_link_that_is_down_degrades():
     migration = MigrationFacts("old:15672", ("shop",), troubles=("shop: no connection",))
     drifted = replace(report(), drift=("policy /fog ttl",), other_leftovers=("exchange /fog old",))
     notes = in_words(replace(drifted, migration=migration))
-    document = sent(said(A, notes=notes))
 
-    assert {note.kind for note in notes} == LATER_NOTES
-    assert (document["notes"], fields.announcement(document).notes) == ([], notes)
+    assert {note.kind for note in notes} == {
+        NoteKind.DRIFT,
+        NoteKind.OTHER_LEFTOVERS,
+        NoteKind.MIGRATING,
+        NoteKind.LINK_DOWN,
+    }
     assert status(coordinator(*notes)).verdict is Verdict.DEGRADED
     assert status(coordinator(*(note for note in notes if note.kind != NoteKind.LINK_DOWN))).verdict is Verdict.HEALTHY
 
@@ -180,33 +179,24 @@ def test_an_event_keeps_its_code_and_an_older_one_gets_it():
 
 
 @pytest.mark.parametrize("hold", HOLDS)
-def test_the_survey_of_an_older_image_tells_who_is_forgotten(hold):
+def test_the_survey_tells_who_is_forgotten(hold):
     survey = survey_of(Sources(Policy(), with_c(held=hold)))
-    document = json.loads(json.dumps(asdict(survey)))
-    assert from_json(document) == survey
-    for row in document["members"].values():
-        del row["is_forgotten"]
-    assert from_json(document) == survey
+    assert from_json(json.loads(json.dumps(asdict(survey)))) == survey
     assert survey.member(C).is_forgotten == (hold.kind is HoldKind.FORGOTTEN)
 
 
-def test_older_command_lines_find_the_trouble_with_redis():
-    shown = status(None, store_trouble="Redis at redis:6379 is out of memory; raise it", store_fix="raise it")
-    assert older_releases.redis_trouble(shown.reasons) == (shown.redis_trouble, "raise it")
-
-
-def test_older_releases_find_the_end_of_a_pause():
+def test_a_pause_that_was_stored_without_a_code_has_its_end():
     told = []
     pauses.pause(SimpleNamespace(pause=lambda *_: None, record_event=told.append), 60, "a reason", "ann")
-    assert older_releases.with_code(replace(told[0], code="", values=())) == told[0]
+    assert events.with_code(replace(told[0], code="", values=())) == told[0]
 
 
 @pytest.mark.parametrize("count", [1, 2])
-def test_older_releases_find_a_crash_loop(count):
+def test_a_second_exit_is_announced_as_a_crash_loop(count):
     o = observe(DATA, broker=broker(DOWN, exits=(EXIT,) * count))
     decision = decide(MEMBER_RULES, o)
     told = announce(o, decision, Identity(A, "i"), (), troubles(o, decision, ()))
-    assert older_releases.is_crash_loop(told.trouble) == told.crash_loop == (count > 1)
+    assert told.crash_loop == (count > 1)
 
 
 def test_no_answer_from_swarm_is_not_healthy():

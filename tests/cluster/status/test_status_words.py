@@ -158,12 +158,6 @@ def test_recover_is_not_offered_to_one_who_hears_nobody() -> None:
     assert not any("recover" in item for item in found.do)
 
 
-def test_clients_are_not_called_ok_by_a_release_that_does_not_look_at_vhosts():
-    earlier = said(A, operations=frozenset())
-
-    assert "clients OK" not in status(store({A: earlier, B: said(B), C: said(C, drained=True)})).headline
-
-
 def test_a_member_that_stops_is_not_named_for_clients() -> None:
     """Its broker still runs, and clients are better sent to the others."""
     going = said(C, state="stopping", broker=BrokerPhase.STOPPING)

@@ -33,7 +33,7 @@ LATER_FIELDS = (
     "adopting",
     "crash_loop",
     "accepted_damage",
-    "renews_operations",
+    "release",
     "applications",
     "pending_version",
     "progress",

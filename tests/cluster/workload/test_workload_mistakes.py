@@ -477,21 +477,3 @@ def test_a_shared_limit_is_one_warning_whoever_uses_most_of_it(scope, turn_secon
     mark = json.loads(warning.remedy[-2].row)["value"]
     assert intended.is_well_formed(mark)
     assert watched.run(lambda t: replace(crowded(t), intended=mark), 15).ended
-
-
-@pytest.mark.parametrize(
-    ("mistake", "basis"),
-    [
-        ("disk", "1"),
-        ("no consumer", "5125"),
-        ("no acknowledgement", "7"),
-        ("channel leak", "channels 10.9.8.7 2011"),
-        ("churn", ""),
-    ],
-)
-def test_a_warning_is_handed_to_and_from_release_0_12(mistake, basis):
-    report = raised(mistake)[0].report
-    stored = json.loads(codec.sign("key", report, None, Secret("cookie")))
-    assert stored["warnings"][0]["basis"] == basis
-    stored["warnings"][0].pop("follow_up")
-    assert workload.read(stored) == report

@@ -9,7 +9,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.queues.helpers import MOVER_ACCOUNT
 from rmqcluster.cluster.core.workload.report import Client, WarningKind
 from rmqcluster.cluster.core.workload.sample import ClientRefusal, RefusalCause
-from rmqcluster.cluster.status.warnings import covers_queues, needs_attention
+from rmqcluster.cluster.status.warnings import covers_queues
 from rmqcluster.cluster.store import codec, workload
 from tests.cluster.workload.simulated_workload import CLIENT, HOUR, MINUTE, Watched, idle, sample
 
@@ -94,17 +94,7 @@ def test_a_reason_is_printable():
 
 
 @pytest.mark.parametrize("taken", [refusing(is_changing=True), sample({"refusals": None})])
-def test_what_is_not_checked_is_kept_from_releases_without_this_kind(taken):
+def test_what_is_not_checked_is_not_counted(taken):
     report = watching(taken).report
     assert (report.count(REFUSED), covers_queues(report)) == (None, True)
-    assert stored(report)["unchecked"] == []
     assert workload.read(stored(report)) == report
-
-
-def test_a_report_of_a_release_without_this_kind_has_not_checked_it():
-    fields = stored(watching(sample()).report)
-    assert workload.read(fields).count(REFUSED) == 0
-    del fields["later_unchecked"]
-    assert (workload.read(fields).count(REFUSED), needs_attention(workload.read(fields))) == (None, False)
-    fields["unchecked"] = [{"kinds": [kind for kind in WarningKind if kind != REFUSED], "reason": "no answer"}]
-    assert needs_attention(workload.read(fields))

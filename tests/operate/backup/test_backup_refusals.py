@@ -101,7 +101,7 @@ def test_what_the_export_omits_is_backed_up_and_restored(broker, run, lived_in):
 
 def test_a_file_without_internal_exchanges_restores_and_names_them(broker, run, lived_in, earlier_release, add_tasks):
     code, said = run(*BACKUP)
-    assert (code, "lacks exchange /fog inner: the stack runs an earlier rmqcluster" in said) == (1, True)
+    assert (code, "lacks exchange /fog inner" in said) == (1, True)
     earlier_release.undo()
     loaded = add_tasks()
     broker.found("second", "4.3.6")

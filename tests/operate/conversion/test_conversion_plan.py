@@ -276,7 +276,6 @@ def test_arguments_that_cannot_be_declared_are_refused_before_the_queue_is_touch
         ({"members": [MemberFacts("a", "4.2.5", 9 * GIB, is_drained=True)]}, "member"),
         ({"members": [MemberFacts("a", "4.2.5", 9 * GIB), MemberFacts("b", "4.2.5", 2 * GIB)]}, "disk"),
         ({"alarms": ["memory rabbit@a"]}, "alarm"),
-        ({"older_members": ["rabbit@a"]}, "older_release"),
     ],
 )
 def test_a_cluster_that_is_not_ready_refuses_only_if_there_is_work(cluster, kind):

@@ -24,7 +24,6 @@ from rmqcluster.cluster.core.model import (
     StoreView,
     View,
 )
-from rmqcluster.cluster.core.older_releases import with_code
 from rmqcluster.cluster.core.operations import LATE, UNFINISHED, Operation, OperationKind, OperationWatch, executor_of
 from rmqcluster.cluster.core.placement import Steps
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, rebalance_moves
@@ -33,6 +32,7 @@ from rmqcluster.cluster.core.records import Event, Identity, event_for
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MONITOR_RULES
+from rmqcluster.cluster.store.events import with_code
 from rmqcluster.errors import CommandFailed, OperationRefused, StoreUnavailable
 from rmqcluster.supervisor.agent.memory import Memory
 from rmqcluster.supervisor.agent.operation_runner import OperationRunner
@@ -656,7 +656,7 @@ def test_a_queue_with_two_replicas_lets_no_rollout_past_the_federation_links(mon
     assert r.submitted[-1].code == "federation-at-risk"
 
 
-def test_older_members_say_only_in_words_that_an_operation_has_to_be_repeated() -> None:
+def test_events_that_were_stored_without_a_code_say_in_words_that_an_operation_has_to_be_repeated() -> None:
     assert with_code(Event(A, "done", UNFINISHED)).code == Code.UNFINISHED
     assert with_code(Event(A, "refused", LATE)).code == Code.LATE
     assert with_code(Event(A, "refused", "it is needed")).code == ""
@@ -737,13 +737,6 @@ def test_commands_have_the_time_of_the_last_renewal_that_was_read():
 
     r.memory.operation_watch = replace(r.memory.operation_watch, record=replace(r.operation, id="the next"))
     assert r.broker.seconds_left() == 0.0
-
-
-@pytest.mark.parametrize(("renews", "seconds"), [(True, 300.0), (False, 900.0)])
-def test_a_step_leaves_an_earlier_release_its_deadline(renews, seconds):
-    r = rig(OperationKind.GROW, "")
-    r.run(left=900.0, announced={B: replace(B_MISSES_C, renews_operations=renews)})
-    assert r.broker.seconds_left() == seconds
 
 
 def test_no_step_is_retried_once_its_operation_has_stalled():

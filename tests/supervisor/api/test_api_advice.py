@@ -50,22 +50,15 @@ def advised(record, home="/var/lib/rabbitmq"):
         ("demo-host1", "/my demo/node1", "DEMO_DIR='/my demo' rmqcluster --demo"),
     ],
 )
-@pytest.mark.parametrize("is_of_earlier_release", [False, True])
-def test_the_command_of_a_hold_chooses_the_members_cluster(host, home, prefix, is_of_earlier_release):
+def test_the_command_of_a_hold_chooses_the_members_cluster(host, home, prefix):
     record = stored(host, held=HOLD)
     assert record["held"] == "OLD DISK DO: keep it: rmqcluster recover --from rabbit@b --accept-data-loss, or wait"
-    if is_of_earlier_release:
-        del record["held_commands"], record["held_parts"]
     assert advised(record, home) == [f"{prefix} recover --from rabbit@b --accept-data-loss"]
 
 
 @pytest.mark.parametrize(("host", "verb"), [(None, "provision"), (ON_SWARM, "up")])
-@pytest.mark.parametrize("is_of_earlier_release", [False, True])
-def test_a_stack_gets_its_definitions_from_up(host, verb, is_of_earlier_release):
+def test_a_stack_gets_its_definitions_from_up(host, verb):
     record = stored(host, notes=(LEFTOVERS,))
-    if is_of_earlier_release:
-        del record["later_notes_commands"], record["later_notes_parts"]
-        record["later_notes"][0] += " (on Swarm: up --remove-leftovers)"
     assert advised(record) == [f"rmqcluster {verb} --remove-leftovers"]
 
 

@@ -2,10 +2,10 @@
 
 import json
 
-from rmqcluster.base.commands import commands_in
 from rmqcluster.errors import ExitCode
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.printed_commands import commands_in
 
 STEP_SECONDS = 2 * PATIENCE_SECONDS  # a recovery asks for a minute, and then boots
 CHANGING = ("accept", "forget", "recover", "rejoin", "replace")

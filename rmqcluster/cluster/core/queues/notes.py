@@ -56,22 +56,17 @@ def full(report: QueueReport, before: frozenset[str]) -> frozenset[str]:
 
 
 def in_words(
-    report: QueueReport,
-    default: int = 3,
-    refusing: frozenset[str] = frozenset(),
-    alarms: Iterable[str] = (),
-    *,
-    has_older_member: bool = False,
+    report: QueueReport, default: int = 3, refusing: frozenset[str] = frozenset(), alarms: Iterable[str] = ()
 ) -> tuple[QueueNote, ...]:
     """Return the notes about this inspection, topic by topic, with the most urgent topics first.
 
     `default` is the default number of replicas, `refusing` is the result of `full`, and `alarms` are the brokers'
-    resource alarms. `has_older_member` says that some member does not know `restart-broker`.
+    resource alarms.
     """
     return (
         *_conversion(report),
         *_room(report, frozenset(alarms)),
-        *part_faults.notes(report, has_older_member=has_older_member),
+        *part_faults.notes(report),
         *_stranded(report),
         *_stuck(report),
         *plugin_data.notes(report.plugin_data),
@@ -208,12 +203,6 @@ def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
         count = _many(len(strays), "replica")
         nodes = ", ".join(sorted({node for _, node in strays}))
         yield QueueNote(f"{count} still listed on {nodes}, no longer a member", kind=NoteKind.STRAYS)
-    replicated = [queue for queue in _sorted(report) if queue.is_replicated]
-    if single_labels := [
-        queue.label for queue in replicated if max(queue_facts.target(queue, default), len(queue.members)) == 1
-    ]:
-        count = _many(len(single_labels), "single-replica queue")
-        yield QueueNote(f"{count}: {_listed(single_labels)}", kind=NoteKind.SINGLE_REPLICA)
 
 
 def _short(report: QueueReport, default: int) -> list[QueueFacts]:
@@ -244,7 +233,7 @@ def _withheld(report: QueueReport, default: int) -> Iterator[QueueNote]:
     """Yield notes about replicas that are not added for lack of disk space.
 
     A queue that keeps its redundancy should not degrade the verdict, which would keep `up` from changing anything. Its
-    note has the kind DRIFT, because earlier releases know that kind to be harmless.
+    note therefore has the harmless kind DRIFT.
     """
     withheld = growth.withheld(report, default)
     if for_redundancy := [replica for replica in withheld if growth.lacks_redundancy(replica.queue, report, default)]:
@@ -340,7 +329,7 @@ def _sorted(report: QueueReport) -> list[QueueFacts]:
 
 
 def _many(number: int, thing: str) -> str:
-    """Return a number with its noun, as in "2 queues". It has no commas, because old releases match these texts."""
+    """Return a number with its noun, as in "2 queues"."""
     return f"{number} {plural(number, thing)}"
 
 

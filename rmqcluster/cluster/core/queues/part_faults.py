@@ -23,9 +23,6 @@ DIVERGED = "a replica may have the log of a deleted queue"
 _SETTLE_DIVERGED = (
     'start the queue\'s other members; if they are lost, see "A replica of a deleted queue returns" in docs/disks.md'
 )
-# Halts the Erlang VM after half a second, so that the answer gets out first. It does not flush, because that
-# could wait for the very file that hangs.
-HALT_SOON = "timer:apply_after(500, erlang, halt, [0, [{flush, false}]])"
 
 
 def to_restart(kind: PartKind, report: QueueReport) -> tuple[str, ...]:
@@ -118,10 +115,10 @@ def _obstacle(queue: QueueFacts, node: str, report: QueueReport, room: DiskRoom)
     return "" if has_room else "its member is not known to have room beside the old files"
 
 
-def notes(report: QueueReport, *, has_older_member: bool = False) -> Iterator[QueueNote]:
+def notes(report: QueueReport) -> Iterator[QueueNote]:
     """Yield notes about members that refuse clients, and about faults that no repair covers.
 
-    `cluster/core/repairs.py` reports the rest. `has_older_member` says that some member does not know `restart-broker`.
+    `cluster/core/repairs.py` reports the rest.
     """
 
     def parts_in(state: PartState) -> list[DownPart]:
@@ -133,7 +130,7 @@ def notes(report: QueueReport, *, has_older_member: bool = False) -> Iterator[Qu
     if coordinators := [part for part in report.down_parts if part.kind is PartKind.COORDINATOR]:
         advice = "" if any(part.lasting for part in coordinators) else "wait: the monitor starts it if this lasts"
         yield QueueNote(f"consumers of streams are REFUSED: {_first(coordinators)} is down", advice, NoteKind.REFUSING)
-    yield from _recoveries([part for part in parts_in(PartState.STARTING) if part.lasting], has_older_member)
+    yield from _recoveries([part for part in parts_in(PartState.STARTING) if part.lasting])
     if closed := parts_in(PartState.CLOSED):
         advice = steps(
             Advice("unless that is intended: ", rabbitmqctl(closed[0].node, "resume_listeners")),
@@ -165,7 +162,7 @@ def _not_rebuilt(report: QueueReport) -> Iterator[QueueNote]:
         yield QueueNote(f"{fault} and is NOT REBUILT, as {obstacle}: {_first(replicas)}", advice)
 
 
-def _recoveries(starting: list[DownPart], has_older_member: bool) -> Iterator[QueueNote]:
+def _recoveries(starting: list[DownPart]) -> Iterator[QueueNote]:
     """Yield notes about vhosts that are still loading their data.
 
     A restart is advised only for a member on which no vhost may still be making progress, and for one member at a time.
@@ -183,12 +180,6 @@ def _recoveries(starting: list[DownPart], has_older_member: bool) -> Iterator[Qu
         yield QueueNote(f"clients are REFUSED, as its recovery HANGS: {_first(hung)}", kind=NoteKind.REFUSING)
         node = hung[0].node
         advice = Advice("restart that broker: ", Command(f"restart-broker {node}"))
-        if has_older_member:
-            advice = Advice(
-                "an older rmqcluster still runs, so end that broker by hand once the other members' replicas have "
-                "caught up: ",
-                rabbitmqctl(node, f"eval '{HALT_SOON}.'"),
-            )
         yield QueueNote(
             f"STUCK, the recovery on {node} has made no progress for {HUNG_SECONDS:.0f} s", advice, NoteKind.STUCK
         )

@@ -83,11 +83,6 @@ class FollowUp:
     holders: tuple[str, ...] = ()  # the id of each `MessageHolder` that acknowledges nothing
     is_limit: bool = False  # connections or channels are close to a limit
 
-    def as_basis(self) -> str:
-        """Encode this state as the text that members of release 0.12 read from `WorkloadWarning.basis`."""
-        leak = (self.measure, self.address) if self.measure else ()
-        return " ".join(str(part) for part in (self.scale, *leak, self.peak, *self.holders) if part is not None)
-
 
 @dataclass(frozen=True, slots=True)
 class WorkloadWarning:
@@ -101,7 +96,7 @@ class WorkloadWarning:
     remedy: tuple[RemedyStep, ...] = ()
     member: str = ""  # the member whose answer is needed to check the warning
     queues: tuple[Subject, ...] = ()  # the queues that cause an alarm, the main cause first
-    basis: str = ""  # `follow_up` as text, only for members of release 0.12
+    basis: str = ""  # Rolling update from 0.18.2: always empty, but it rejects a report without this field.
     pause_seconds: float = 0.0  # the warning ends once its cause has been seen to be absent for longer than this
     id: str = ""  # stays the same for as long as the warning lasts
     since: float = 0.0  # when it was raised
@@ -114,7 +109,7 @@ class WorkloadWarning:
         """Return a copy that names no account, address or connection."""
         subject = replace(self.subject, name="") if self.subject.type is SubjectType.ACCOUNT else self.subject
         remedy = tuple(step for step in self.remedy if not step.names_client)
-        return replace(self, subject=subject, culprit="", clients=(), remedy=remedy, basis="", follow_up=FollowUp())
+        return replace(self, subject=subject, culprit="", clients=(), remedy=remedy, follow_up=FollowUp())
 
 
 @dataclass(frozen=True, slots=True)
