@@ -13,7 +13,6 @@ import struct
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import fields
 from typing import IO, TYPE_CHECKING, Any
 
 from rmqcluster.base.strict_json import parse_json
@@ -57,7 +56,7 @@ def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") 
                 replies.append(_framed(REPLY, operator.read()))
             elif kind == PROGRESS:
                 operator.progress(int(payload))
-                replies.append(_framed(REPLY, NOTE))  # tells the program that this release understands notes
+                replies.append(_framed(REPLY, NOTE))  # Rolling update from 0.18.2: it sends notes only after this
             elif kind == NOTE:
                 operator.note(printable(payload.decode(errors="replace")))
             else:
@@ -70,15 +69,6 @@ def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") 
     if not result:
         raise BrokerUnavailable("the answer from the stack's container broke off. No message is lost")
     return result
-
-
-def given_fields(request: Any) -> dict[str, Any]:
-    """Return the fields of a dataclass that differ from their defaults.
-
-    Only these are sent, because an earlier release refuses a field that it does not know.
-    """
-    values = ((field, getattr(request, field.name)) for field in fields(request))
-    return {field.name: value for field, value in values if value != field.default}
 
 
 def checked(reply: dict[str, Any]) -> dict[str, Any]:
@@ -102,7 +92,6 @@ class _DistantOperator:
     def __init__(self, replies: IO[bytes], calls: IO[bytes]) -> None:
         self._replies = replies
         self._calls = calls
-        self._takes_notes: bool | None = None  # unknown until the first reply to `progress`
 
     def write(self, data: bytes) -> None:
         for start in range(0, len(data), CHUNK_BYTES):
@@ -114,18 +103,11 @@ class _DistantOperator:
 
     def progress(self, messages: int) -> None:
         self._calls.write(_framed(PROGRESS, b"%d" % messages))
-        self._takes_notes = self.reply() == NOTE
+        self.reply()
 
     def note(self, text: str) -> None:
-        """Show a text to the operator, if the host's release understands notes.
-
-        An earlier release would take the note for the final answer. It is recognised by its empty replies to progress.
-        """
-        if self._takes_notes is None:
-            self.progress(0)
-        if self._takes_notes:
-            self._calls.write(_framed(NOTE, text.encode()))
-            self._calls.flush()
+        self._calls.write(_framed(NOTE, text.encode()))
+        self._calls.flush()
 
     def reply(self) -> bytes:
         """Send the buffered calls, and return the payload of the next frame. Raises CommandFailed if the host is

@@ -106,13 +106,8 @@ def test_a_project_has_the_name_of_its_pyproject_or_else_of_its_directory(tmp_pa
     assert project_name(tmp_path) == "shop"
 
 
-@pytest.mark.parametrize("has_old_image", [False, True])
-def test_a_stack_deploys_its_app_as_a_project(tasks, typed, monkeypatch, tmp_path, has_old_image):
+def test_a_stack_deploys_its_app_as_a_project(tasks, typed, monkeypatch, tmp_path):
     def in_scheduler(_engine, arguments, text):
-        if "python3" in arguments:
-            return SimpleNamespace(code=app_definitions._NO_PROJECTS)
-        if has_old_image and arguments[-1].startswith("--project"):
-            return SimpleNamespace(code=2)
         Path("input").write_text(text)
         code, out, err = typed(*("input" if word == "-" else word for word in arguments[5:]))
         return SimpleNamespace(code=code, out=out, err=err)
@@ -122,5 +117,5 @@ def test_a_stack_deploys_its_app_as_a_project(tasks, typed, monkeypatch, tmp_pat
     project, said = SimpleNamespace(directory=tmp_path, stack="fog", variables={app_definitions.APP_FROM: "./app/"}), []
     app_definitions.apply(SimpleNamespace(engine=None, container=str), project, '[new]\nrun = "new"', said.append)
 
-    assert ("too old" if has_old_image else STOPS) in said[0]
-    assert (tasks.definition("new").run, bool(schedules(tasks))) == ("new", has_old_image)
+    assert STOPS in said[0]
+    assert (tasks.definition("new").run, bool(schedules(tasks))) == ("new", False)

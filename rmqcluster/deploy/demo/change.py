@@ -34,7 +34,6 @@ from rmqcluster.deploy.demo import (
     setups,
     tasks,
     tls,
-    upgrade,
     watch,
 )
 from rmqcluster.deploy.demo.layout import Owner
@@ -47,10 +46,6 @@ from rmqcluster.deploy.rollout.results import validation_findings
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 
 VALIDATE_SECONDS = 120.0
-TOO_OLD = (
-    "this demo is older than tasks, and gets their accounts when all members start together. "
-    "Type {} for each member, then try again; the data stays"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,8 +143,6 @@ def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
     Nothing is changed.
     """
     problems, warnings = _findings(demo, wanted)
-    if wanted.tasks and upgrade.lacks_accounts(demo) and any(member.is_up for member in demo.nodes):
-        problems.append(TOO_OLD.format(DemoCommand("kill 1")))
     problems += filter(None, (_disk_refusal(demo, member, wanted) for member in demo.nodes if not member.is_up))
     return RolloutPlan(refusals=tuple(problems), warnings=tuple(warnings))
 

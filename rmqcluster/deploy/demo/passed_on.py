@@ -11,13 +11,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from rmqcluster import __version__
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config import table
 from rmqcluster.base.config.accounts import accounts_in, general
 from rmqcluster.base.config.applications import is_application_variable
 from rmqcluster.base.config.sources import Reader
-from rmqcluster.cluster.core import versions
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.rollout.files import setting_differences
 from rmqcluster.errors import ConfigurationError
@@ -99,13 +97,8 @@ def environment(directory: Path) -> dict[str, str]:
     )
 
 
-def differences(before: Values, wanted: Values, release: str = __version__) -> list[str]:
-    """Return a plan's lines for the settings that change, without showing any secret.
-
-    `release` is the version of rmqcluster that ran with `before`, which matters where a default has changed since.
-    """
-    if not release or versions.is_older(release, "0.16.0"):
-        before = {table.PEER_TIMEOUT.name: "1.5", **before}
+def differences(before: Values, wanted: Values) -> list[str]:
+    """Return a plan's lines for the settings that change, without showing any secret."""
     lines = []
     for setting in ROWS:
         old = before.get(setting.name) or setting.default

@@ -15,7 +15,6 @@ from functools import cache
 from pathlib import Path
 
 import rmqcluster
-from rmqcluster import __version__
 from rmqcluster.base.config.applications import is_application_variable
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import TlsMode
@@ -439,8 +438,7 @@ class DemoPlatform:
         lines = [f"{name}: edited since the start" for name in setup.unknown]
         lines += state.release_differences(member)
         lines += [] if self._takes_renewal(member) else tls.differences(setup.tls, self._tls)
-        release = member.release if member.is_up else __version__
-        lines += passed_on.differences(passed_on.read(self.demo.settings_directory(member)), wanted.settings, release)
+        lines += passed_on.differences(passed_on.read(self.demo.settings_directory(member)), wanted.settings)
         if scripts_directory != wanted.scripts.directory:
             lines.append(f"installation: {scripts_directory.parent} -> {wanted.scripts.directory.parent}")
         for name, content in setups.files_of(self.demo, member).items():

@@ -6,6 +6,7 @@ from dataclasses import replace
 from rmqcluster.base.commands import STATUS, UP
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
@@ -13,6 +14,7 @@ from rmqcluster.deploy.hosts import certificates, firewall, layout, preflight, r
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
 from rmqcluster.deploy.hosts.wanted import WantedHosts
+from rmqcluster.deploy.releases import refuse_old
 from rmqcluster.deploy.rollout.loop import NotReplicated
 from rmqcluster.deploy.rollout.model import RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
@@ -28,6 +30,7 @@ class HostsChange:
     def __init__(
         self, fleet: HostFleet, *, renew: bool = False, reuse_secrets: bool = False, say: Say = lambda _: None
     ) -> None:
+        refuse_old(fleet.releases, Hosting.SSH)  # before any command, only the first running member was asked
         project = fleet.project
         mode = next_mode(project.tls, {facts.tls for facts in fleet.started.values()})
         files = project.read_files()

@@ -11,10 +11,11 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
-from rmqcluster.deploy.hosts import wire
+from rmqcluster.deploy.hosts import layout, release, wire
 from rmqcluster.deploy.hosts.facts import ClusterRecord, HostFacts
 from rmqcluster.deploy.hosts.project import CLUSTER_ID, HostsProject, destinations, host_of
 from rmqcluster.deploy.hosts.ssh import SshHost
+from rmqcluster.deploy.releases import Releases
 from rmqcluster.deploy.relocation import copies
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.deploy.rollout.model import COOKIE
@@ -66,6 +67,12 @@ class HostFleet(ExitStack):
     def started(self) -> dict[str, HostFacts]:
         """The facts of the hosts whose member runs, or is trying to."""
         return {name: facts for name, facts in self.facts.items() if not facts.member.is_stopped}
+
+    @property
+    def releases(self) -> Releases:
+        """The releases of rmqcluster that the running members have."""
+        running = {name: facts for name, facts in self.facts.items() if facts.member.runs}
+        return {name: release.version_in(facts.files.get(layout.LAUNCHER, b"")) for name, facts in running.items()}
 
     @property
     def redis_host(self) -> str | None:

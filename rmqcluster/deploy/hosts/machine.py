@@ -45,7 +45,7 @@ from rmqcluster.deploy.hosts.transfer_process import TransferProcess
 from rmqcluster.deploy.relocation import handover
 from rmqcluster.deploy.relocation.copies import Role
 from rmqcluster.deploy.relocation.data_directory import MARK, delete
-from rmqcluster.deploy.relocation.transfer import MoveProgress
+from rmqcluster.deploy.relocation.transfer import MoveProgress, MoveRequest
 from rmqcluster.errors import ConfigurationError, NotRunning
 
 REDIS_START_SECONDS = 30.0
@@ -135,16 +135,17 @@ class Machine(NetworkRequests):
         self._copying = None
         return 0
 
-    def start_transfer(self, identity: Mapping[str, str], arguments: Sequence[str], key: bytes) -> None:
-        """Start the program of a move between hosts on the member's present data. `key` may be empty."""
+    def start_transfer(self, identity: Mapping[str, str], fields: Mapping[str, Any], key: bytes) -> None:
+        """Start the job for a `MoveRequest` with these fields, on the member's present data. `key` may be empty."""
         self.end_transfer()
         move = self._move_to(identity)
+        request = MoveRequest(**fields)
         if key:
             move.create_directory()
             key_file = Path(self.scratch_directory(), "transfer.pem")
             write_file(key_file, key, 0o640, (-1, self._group_of(BROKER_USER)))
-            arguments = [*arguments, str(key_file)]
-        self._transfer = self._resources.enter_context(TransferProcess(move.present, move.owner, arguments))
+            request = replace(request, key_file=str(key_file))
+        self._transfer = self._resources.enter_context(TransferProcess(move.present, move.owner, request))
 
     def transfer_progress(self) -> MoveProgress:
         return self._transfer.progress() if self._transfer else MoveProgress(1, "the connection to it was lost")

@@ -18,7 +18,7 @@ from rmqcluster.deploy.hosts.project import REDIS_ON
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.relocation import copies, transfer
 from rmqcluster.deploy.relocation.copies import Role
-from rmqcluster.deploy.relocation.transfer import MoveAction, MoveProgress, MoveRoute
+from rmqcluster.deploy.relocation.transfer import MoveAction, MoveProgress, MoveRequest, MoveRoute
 from rmqcluster.errors import CommandFailed, PlatformUnavailable
 
 
@@ -29,8 +29,8 @@ class _SshEnd:
     identity: dict[str, str]
 
     @contextmanager
-    def running(self, arguments: Sequence[str], key: bytes) -> Iterator[Callable[[], MoveProgress]]:
-        self.host.call("start_transfer", self.identity, arguments, key)
+    def running(self, request: MoveRequest, key: bytes) -> Iterator[Callable[[], MoveProgress]]:
+        self.host.call("start_transfer", self.identity, request, key)
         try:
             yield lambda: MoveProgress(**self.host.call("transfer_progress"))
         finally:

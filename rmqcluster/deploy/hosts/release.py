@@ -66,6 +66,12 @@ def started_by(launcher: bytes) -> str:
     return match[1] if match else "installed by hand"
 
 
+def version_in(launcher: bytes) -> str | None:
+    """Return the version of the release that a host's command starts, or None if it was installed by hand."""
+    version, separator, _ = started_by(launcher).rpartition("-")
+    return version if separator else None
+
+
 @cache
 def running() -> PackedRelease:
     """Pack the installation that this process runs from. Raises ConfigurationError if it lacks a library."""

@@ -4,24 +4,25 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import rmqcluster
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.privileges import BROKER_USER
+from rmqcluster.deploy import remote
 from rmqcluster.deploy.hosts import layout
-from rmqcluster.deploy.relocation.transfer import MoveProgress, python_arguments
+from rmqcluster.deploy.relocation.transfer import MoveProgress, MoveRequest
 
 TAIL_BYTES = 64 * 1024
 
 
 class TransferProcess(ExitStack):
-    """The running program, for the member with these settings and as `owner`. Closing it kills the program."""
+    """The job of a move between hosts, for the member with these settings and as `owner`. Closing it kills the job."""
 
-    def __init__(self, settings: Settings, owner: tuple[int, int], arguments: Sequence[str]) -> None:
+    def __init__(self, settings: Settings, owner: tuple[int, int], request: MoveRequest) -> None:
         super().__init__()
         identity = {
             table.NODENAME.name: settings.node,
@@ -33,7 +34,7 @@ class TransferProcess(ExitStack):
         self._output = self.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - closed with this stack
         self._process = self.enter_context(
             subprocess.Popen(
-                [sys.executable, "-s", "-P", *python_arguments(identity, arguments)],
+                [sys.executable, "-s", "-P", *remote.job_arguments(replace(request, identity=identity))],
                 env={**layout.ENVIRONMENT, "PYTHONPATH": str(Path(rmqcluster.__file__).parents[1])},
                 cwd="/",
                 stdin=subprocess.DEVNULL,

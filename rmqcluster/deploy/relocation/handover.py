@@ -10,12 +10,14 @@ import stat
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
+from typing import Any
 
 from rmqcluster.base.amounts import mebibytes
 from rmqcluster.base.atomic import sync_directory
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
+from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process import lock
 from rmqcluster.base.text import Say, printable
@@ -23,10 +25,11 @@ from rmqcluster.broker.node import move_mark
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.move_mark import MoveMark
 from rmqcluster.deploy.relocation import mirror
-from rmqcluster.deploy.relocation.channel import Channel, RemoteMirror
+from rmqcluster.deploy.relocation.channel import Channel, RemoteMirror, accepted, connected
 from rmqcluster.deploy.relocation.copies import DataCopy, Role
 from rmqcluster.deploy.relocation.data_directory import DataDirectory, delete
 from rmqcluster.deploy.relocation.mirror import Entry, LocalMirror
+from rmqcluster.deploy.relocation.transfer import MoveAction, MoveRequest
 from rmqcluster.errors import OperationRefused
 
 LOCK_SECONDS = 90.0  # for a member or an earlier transfer that is still ending
@@ -34,6 +37,31 @@ PROGRESS_SECONDS = 10.0
 SHORT_PASS_SECONDS = 5.0  # after such a pass, little is left for the time in which the member is stopped
 PASSES_MAX = 4
 UNMOVABLE_MAX = 5
+NICENESS = 10  # beside a running broker
+
+
+def answer(request: MoveRequest, say: Say) -> dict[str, Any]:
+    """Carry out the request on this host. Only an inspection has an answer that is not empty."""
+    settings = load(request.identity, None, role="client")
+    meeting = request.address, request.port, request.key_file
+    match MoveAction(request.action):
+        case MoveAction.INSPECT:
+            return asdict(inspect(settings))
+        case MoveAction.RELEASE:
+            release(settings, request.token)
+        case MoveAction.DISCARD:
+            discard(settings)
+        case MoveAction.RECEIVE:
+            with accepted(*meeting) as sender:
+                receive(settings, sender)
+        case MoveAction.SEND_AHEAD:
+            os.nice(NICENESS)
+            with connected(*meeting) as receiver:
+                send_ahead(settings, receiver, say)
+        case MoveAction.HAND_OVER:
+            with connected(*meeting) as receiver:
+                hand_over(settings, receiver, say)
+    return {}
 
 
 def copy_here(settings: Settings) -> DataCopy:

@@ -1,11 +1,10 @@
 """Runs the ends of a move on their hosts, from the operator's machine. A platform provides each `MoveEnd`."""
 
-import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum, auto
-from typing import Protocol
+from typing import ClassVar, Protocol
 
 from rmqcluster.base.commands import UP
 from rmqcluster.base.retry import Retry, changes
@@ -14,15 +13,14 @@ from rmqcluster.base.text import Say, printable
 from rmqcluster.deploy.relocation.copies import DataCopy
 from rmqcluster.errors import CommandFailed, PlatformUnavailable, RmqclusterError
 
-MODULE = "rmqcluster.deploy.relocation"
-DONE = "done"  # the last line of an action that has no result
+DONE = "{}"  # the last line of an action that has no result
 POLL_SECONDS = 0.3
 STALL_SECONDS = 900.0  # longer than the ends wait for each other, since they know the cause
 FAILURE_SECONDS = 3.0  # for the other end to fail too, which may name the cause
 
 
 class MoveAction(StrEnum):
-    """What the program does on a host."""
+    """What a host does with its copy of the data."""
 
     INSPECT = auto()
     SEND_AHEAD = auto()
@@ -33,23 +31,38 @@ class MoveAction(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
+class MoveRequest:
+    """A request to one host of a move, which `handover.answer` handles as a job (`deploy/remote.py`)."""
+
+    KIND: ClassVar[str] = "move"
+
+    action: MoveAction
+    token: str = ""  # of the copy that is released
+    address: str = ""  # of the receiver, which listens on all of its addresses if this is empty
+    port: int = 0
+    # The `MoveEnd` fills these in.
+    identity: Mapping[str, str] = field(default_factory=dict)  # the settings that name the member and its directories
+    key_file: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class MoveProgress:
-    """The state of the program on one host."""
+    """The state of the job on one host."""
 
     code: int | None = None  # None while it runs
     last_line: str = ""
 
 
 class MoveEnd(Protocol):
-    """One host, on which the program can run with the member's data."""
+    """One host, on which a job can run with the member's data."""
 
     @property
     def name(self) -> str: ...
 
-    def running(self, arguments: Sequence[str], key: bytes) -> AbstractContextManager[Callable[[], MoveProgress]]:
-        """Start the program, yield a function that reports on it, and end it afterwards.
+    def running(self, request: MoveRequest, key: bytes) -> AbstractContextManager[Callable[[], MoveProgress]]:
+        """Start the job, yield a function that reports on it, and end it afterwards.
 
-        Unless `key` is empty, the name of a file with it is added to the arguments.
+        Unless `key` is empty, the request gets the name of a file with it.
         """
 
 
@@ -63,14 +76,9 @@ class MoveRoute:
     port: int
 
 
-def python_arguments(identity: Mapping[str, str], arguments: Sequence[str]) -> list[str]:
-    """Return the arguments with which Python runs the program."""
-    return ["-m", MODULE, json.dumps(identity), *arguments]
-
-
-def run(end: MoveEnd, action: MoveAction, *arguments: str) -> str:
-    """Run the program on one host, and return its last line. Raises CommandFailed."""
-    with end.running((action, *arguments), b"") as report:
+def run(end: MoveEnd, action: MoveAction, token: str = "") -> str:
+    """Run a job on one host, and return its last line. Raises CommandFailed."""
+    with end.running(MoveRequest(action, token), b"") as report:
         return _follow({end.name: report}, lambda _: None)[end.name].last_line
 
 
@@ -127,15 +135,15 @@ def _send(route: MoveRoute, action: MoveAction, say: Say) -> None:
     from rmqcluster.deploy.pki import issuing  # the hosts have no `cryptography`
 
     key = issuing.new_shared_key().as_pem()
-    port = str(route.port)
+    request = MoveRequest(action, address=route.address, port=route.port)
     with ExitStack() as ends:
-        receiver = ends.enter_context(route.target.running((MoveAction.RECEIVE, "", port), key))
-        sender = ends.enter_context(route.source.running((action, route.address, port), key))
+        receiver = ends.enter_context(route.target.running(MoveRequest(MoveAction.RECEIVE, port=route.port), key))
+        sender = ends.enter_context(route.source.running(request, key))
         _follow({route.source.name: sender, route.target.name: receiver}, say)
 
 
 def _follow(reports: Mapping[str, Callable[[], MoveProgress]], say: Say) -> dict[str, MoveProgress]:
-    """Wait until the program has succeeded on all hosts, for as long as the first one reports progress."""
+    """Wait until the job has succeeded on all hosts, for as long as the first one reports progress."""
     first = next(iter(reports))
     states = dict.fromkeys(reports, MoveProgress())
     tell = changes(say)

@@ -13,12 +13,6 @@ from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan, Observed, 
 PLAN = ("--plan", "--json")  # the options with which `provision` only compares
 NOT_COMPARED = "the definitions were not compared: {}"
 DISCARDS_MAX = 40  # how many queues that lose messages are named
-_UNCOUNTED = {
-    "vhost": None,
-    "queue": None,
-    "messages": None,
-    "text": "Queues may lose messages: the members run an earlier rmqcluster, which cannot tell what the policies do.",
-}
 
 
 def settled(o: Observed) -> Observed:
@@ -136,7 +130,7 @@ def arguments(plan: DefinitionsPlan) -> tuple[str, ...]:
     """
     options = {"--edits-only": not plan.corrects, "--remove-leftovers": plan.removes}
     options["--no-conversion"] = not (plan.conversion or plan.corrects)
-    options["--no-discards"] = plan.counts_discards and not plan.discards
+    options["--no-discards"] = not plan.discards
     return (*(option for option, is_given in options.items() if is_given), "--yes", "--json")
 
 
@@ -145,31 +139,11 @@ def from_json(document: Mapping[str, Any]) -> DefinitionsPlan:
 
     Raises KeyError or TypeError if it is malformed.
     """
-    reported = {"failure": "", **document["definitions"]}  # Earlier releases lack that field.
-    if "discards" not in reported:
-        reported |= _uncounted(reported)
-    if "may_fill_queues" not in reported:  # then any change of a policy may
-        reported["may_fill_queues"] = bool(_uncounted(reported)["correction_discards"])
-    json_values = {field.name: reported[field.name] for field in fields(DefinitionsPlan)}
+    json_values = {field.name: document["definitions"][field.name] for field in fields(DefinitionsPlan)}
     values: dict[str, Any] = {
         name: tuple(value) if isinstance(value, list) else value for name, value in json_values.items()
     }
     return DefinitionsPlan(**values)
-
-
-def _uncounted(reported: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields on discards for the plan of an earlier release. Any change of a policy may then discard."""
-    causes = {
-        row["cause"]
-        for row in reported["rows"]
-        if row["section"] == "policies" or (row["section"] == "parameters" and " operator_policy " in row["name"])
-    }
-    is_changed = "edit" in causes or ("leftover" in causes and reported["removes"])
-    return {
-        "discards": [_UNCOUNTED] if is_changed else [],
-        "correction_discards": [_UNCOUNTED] if is_changed or "drift" in causes else [],
-        "counts_discards": False,
-    }
 
 
 def _step(plan: DefinitionsPlan) -> Step:

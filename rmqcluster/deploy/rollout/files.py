@@ -19,10 +19,7 @@ _PERMIT = "deprecated_features.permit."
 # RabbitMQ records a denied feature as a feature flag, which a starting broker copies from its peers. From 4.3.2
 # on, a broker that permits the feature lifts its peers' denial instead.
 _STAYS_DENIED = "before RabbitMQ 4.3.2, a denied feature stays denied until all members are stopped together"
-_GRACE_PERIOD = (
-    "clients of a lost host now wait that long, and a shorter stall costs nothing. Up to rmqcluster 0.15.0 "
-    "the default was 1.5; set that to keep it"
-)
+_GRACE_PERIOD = "clients of a lost host now wait that long, and a shorter stall costs nothing"
 REDIS_STARTS_EMPTY = "on another host it starts empty, which ends any pause of automatic actions and drops the history"
 
 

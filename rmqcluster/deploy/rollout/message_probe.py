@@ -12,7 +12,6 @@ from rmqcluster.deploy.rollout.model import MessageCheck, MessageOutcome, Observ
 from rmqcluster.deploy.rollout.moves import is_back
 from rmqcluster.deploy.rollout.questions import ANSWER_SECONDS
 from rmqcluster.deploy.rollout.results import document, last_words
-from rmqcluster.errors import ExitCode
 
 
 def with_messages(platform: Platform, o: Observed, step: Step) -> Observed:
@@ -61,8 +60,6 @@ def _test(platform: Platform, o: Observed, seat: Seat) -> MessageCheck:
 
 def _send(platform: Platform, listener: str, address: str) -> MessageCheck:
     answer = platform.invoke(("survey", "--message", listener, address), ANSWER_SECONDS)
-    if answer.code == ExitCode.USAGE:
-        return _untested("the image has an older rmqcluster")
     try:
         result = document(answer)["message"]
         return MessageCheck(MessageOutcome(result["outcome"]), str(result["detail"]))

@@ -9,7 +9,6 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from rmqcluster.base.commands import BUILD, BUILD_UP
 from rmqcluster.deploy.rollout import applications, definitions, planner, plugins, rotation, survey, transient, upgrade
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
@@ -21,7 +20,6 @@ from rmqcluster.deploy.rollout.model import (
     Platform,
     RolloutPlan,
     Seat,
-    StepKind,
     TransientLoss,
 )
 from rmqcluster.deploy.rollout.results import document, last_words
@@ -29,7 +27,6 @@ from rmqcluster.deploy.rollout.survey import Survey
 from rmqcluster.errors import CommandFailed, ExitCode, PlatformUnavailable, RmqclusterError
 
 ANSWER_SECONDS = 90.0
-OLD_IMAGE = "the image has an older rmqcluster, which cannot {}. Type:  {}"
 
 
 def restart_intent(deployment: Deployment) -> Intent:
@@ -58,7 +55,6 @@ class Observer:
         self._remove_leftovers = remove_leftovers
         self._features: FeatureFacts | None = None
         self._messages_backup_at: object = None  # as `finalize --plan` has reported it with the feature flags
-        self._is_old = False  # the image is of a release that has no `survey` command
 
     def observe(self, *note: str) -> Observed:
         """Return what the platform and the cluster report now. Raises PlatformUnavailable if the platform fails.
@@ -122,9 +118,6 @@ class Observer:
         """
         observed = self.observe()
         plan = planner.plan(observed)
-        kinds = {step.kind for step in plan.steps}
-        if self._is_old and (upgrade.begins(observed) or kinds & {StepKind.ADD, StepKind.RETIRE}):
-            return replace(plan, refusals=(OLD_IMAGE.format("upgrade or scale the cluster", BUILD),))
         if not plan.refusals and any(credential.name == COOKIE for credential in observed.deployment.credentials):
             plan = replace(plan, refusals=self._cookie_refusals(observed))
         if upgrade.is_hop(observed):
@@ -166,8 +159,6 @@ class Observer:
         if COOKIE in observed.deployment.intent.rotating:
             return ()
         result = self._platform.invoke(("switch-cookie", "--plan"), ANSWER_SECONDS)
-        if result.code == ExitCode.USAGE:
-            return (OLD_IMAGE.format("change the cookie", BUILD_UP) + ", with the old cookie in .env",)
         return () if result.code == ExitCode.OK else (last_words(result),)
 
     def retire_refusals(self, nodes: Sequence[str], *, unknown: bool = True) -> list[str]:
@@ -184,22 +175,10 @@ class Observer:
     def survey(self, *note: str) -> Survey:
         """Ask the cluster about its members. `note` has further options for the `survey` command.
 
-        If the cluster cannot be asked, return a survey that knows nothing but the reason. An image without that command
-        is asked with `wait` and `status` instead.
+        If the cluster cannot be asked, return a survey that knows nothing but the reason.
         """
         try:
-            if not self._is_old:
-                result = self._platform.invoke(("survey", *note), ANSWER_SECONDS)
-                self._is_old = result.code == ExitCode.USAGE
-            if self._is_old:
-                wait_result = self._platform.invoke(("wait", "--whole", "--timeout", "0"), ANSWER_SECONDS)
-                lacking = (
-                    ""
-                    if wait_result.code == ExitCode.OK
-                    else wait_result.err.partition("\n")[0] or last_words(wait_result)
-                )
-                result = self._platform.invoke(("status", "--json"), ANSWER_SECONDS)
-                return survey.from_status(document(result), lacking)
+            result = self._platform.invoke(("survey", *note), ANSWER_SECONDS)
             return survey.from_json(document(result))
         except PlatformUnavailable as error:
             return survey.unanswered(str(error))

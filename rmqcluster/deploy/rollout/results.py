@@ -1,7 +1,7 @@
 """Reads the result of a command of rmqcluster that a rollout has run. Pure.
 
-Decisions use the command's exit code and JSON. Its text is only shown to people, except for two refusals that early
-releases send without a code. The parameter `said` is the finished command, with its exit code and output.
+Decisions use the command's exit code and JSON. Its text is only shown to people. The parameter `said` is the finished
+command, with its exit code and output.
 """
 
 from collections.abc import Mapping
@@ -10,12 +10,8 @@ from typing import Any
 from rmqcluster.base.commands import from_member
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.base.strict_json import parse_json
-from rmqcluster.cluster.core.operations import NO_KEYRING, TOO_FEW_REPLICAS
+from rmqcluster.cluster.core.operations import NO_KEYRING
 from rmqcluster.errors import ExitCode, OperationRefused, PlatformUnavailable
-
-# Early releases send no code with these refusals, so they are recognised by their text. The phrases here have to
-# stay as those releases print them, even if the present messages change.
-_OLDER_REFUSALS = {"too few replicas": TOO_FEW_REPLICAS, "cannot follow a change of the cookie": NO_KEYRING}
 
 
 def document(said: Completed) -> Mapping[str, Any]:
@@ -41,8 +37,7 @@ def last_words(said: Completed) -> str:
 
 def refusal_code(said: Completed) -> str | None:
     """Return the code that says why a command with `--json` refused, or None if there is none."""
-    codes_from_text = (code for phrase, code in _OLDER_REFUSALS.items() if phrase in last_words(said))
-    return document(said).get("code") or next(codes_from_text, None)
+    return document(said).get("code")
 
 
 def validation_findings(said: Completed, directory: object) -> tuple[list[str], list[str]]:

@@ -5,11 +5,10 @@ The `survey` command runs inside the cluster, and prints the result of `survey_o
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 from rmqcluster.base.commands import from_member
-from rmqcluster.cluster.core import older_releases
 from rmqcluster.cluster.core.adoption import is_pending
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import in_words
@@ -38,7 +37,7 @@ class SurveyedMember:
     state: str = ""  # for display, with its trouble if it has any
     failure: str = ""  # why it will not come up by itself
     is_forgotten: bool = False  # it is held because the cluster has removed it
-    logins: tuple[LoginCheck, ...] | None = None  # empty if its check is off; None if its release has none
+    logins: tuple[LoginCheck, ...] | None = None  # empty if its check is off; None if that is unknown
     was_killed_before: bool | None = None  # its previous broker did not finish its shutdown
 
 
@@ -217,32 +216,22 @@ def _exited(picture: Picture) -> dict[str, SurveyedMember]:
 
 
 def from_json(document: Mapping[str, Any]) -> Survey:
-    """Read the output of `rmqcluster survey`, which may be of an earlier or a later release.
+    """Read the output of `rmqcluster survey`. A field that its release lacks keeps its default.
 
     Raises KeyError or TypeError if it is malformed.
     """
-    rows = {node: {"is_forgotten": _is_forgotten(row["failure"]), **row} for node, row in document["members"].items()}
-    rows = {node: {"was_killed_before": None, **row, "logins": logins_in(row)} for node, row in rows.items()}
-    members = {node: SurveyedMember(*(row[name] for name in SurveyedMember.__slots__)) for node, row in rows.items()}
-    listed = None if document["listed"] is None else tuple(document["listed"])
-    required_values = (document[name] for name in ("master", "operation", "lacking", "unsettled"))
-    optional_names = (
-        "provisioned",
-        "adopting",
-        "takes_definitions",
-        "takes_applications",
-        "single_copies",
-        "doubt",
-        "alarm_withholds_replicas",
-        "is_refused_by_redis",
-        "full_queues",
-        "no_type_choice",
-    )
-    optional_values = {name: document[name] for name in optional_names if name in document}
-    optional_values["progress"] = progress_in(document)
-    if document.get("alarms") is not None:
-        optional_values["alarms"] = tuple(document["alarms"])
-    return replace(_of_older_image(Survey(members, listed, *required_values)), **optional_values)
+    members = {
+        node: replace(SurveyedMember(**_known_fields(SurveyedMember, row)), logins=logins_in(row))
+        for node, row in document["members"].items()
+    }
+    listed, alarms = (None if document[name] is None else tuple(document[name]) for name in ("listed", "alarms"))
+    survey = Survey(**_known_fields(Survey, document))
+    return replace(survey, members=members, listed=listed, alarms=alarms, progress=progress_in(document))
+
+
+def _known_fields(record: type, document: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the entries for which this dataclass has a field. A later release may report more."""
+    return {known.name: document[known.name] for known in fields(record) if known.name in document}
 
 
 def logins_in(document: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
@@ -254,44 +243,8 @@ def logins_in(document: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:
 
 
 def progress_in(document: Mapping[str, Any]) -> tuple[WorkProgress, ...]:
-    """Read the copies and boots in the JSON of a survey or a status. An earlier release reports none."""
+    """Read the copies and boots in the JSON of a survey or a status."""
     try:
         return progress_list(document.get("progress"))
     except Malformed:
         return ()
-
-
-def from_status(document: Mapping[str, Any], lacking: str) -> Survey:
-    """Build a survey from the output of `status --json`, for an image that has no `survey` command.
-
-    `lacking` is what `wait --whole` found to be missing.
-    """
-    members = {
-        row["node"]: SurveyedMember(
-            serves=False if False in (row["running"], row["mutual"]) else row["running"],
-            ready=bool(row["mutual"] and row["registered"]),
-            drained=row["state"] == "drained",
-            version=row["version"],
-            state=row["state"] or "",
-            failure=row["held"] or "",
-            is_forgotten=_is_forgotten(row["held"] or ""),
-        )
-        for row in document["members"]
-    }
-    operation = document["operation"]["kind"] if document["operation"] else ""
-    listed = tuple(sorted(members)) or None
-    return _of_older_image(Survey(members, listed, document["master"], operation, lacking, lacking))
-
-
-def _is_forgotten(failure: str) -> bool:
-    """Tell from the text of a hold whether the node was forgotten. Earlier releases send only that text."""
-    return older_releases.hold(failure).kind is HoldKind.FORGOTTEN
-
-
-def _of_older_image(survey: Survey) -> Survey:
-    """Mark a healthy cluster as provisioned.
-
-    An image of an earlier release does not report on the accounts, so health is all that can be waited for. If an image
-    does report on them, `from_json` puts its answer in place of this guess.
-    """
-    return survey if survey.unsettled else replace(survey, provisioned=True)

@@ -1,15 +1,8 @@
-"""Prints, as JSON, the tasks that are still running on draining workers.
+"""Finds the tasks that still run on draining workers. `up` asks a scheduler for them, to show what it waits for."""
 
-`up` runs it in a scheduler's container, to show what it is waiting for. The container may be of an earlier release,
-so `up` calls this module by its released name, `rmqcluster.swarm.draining_tasks`, which `_moved.py` still resolves.
-"""
-
-import json
-import sys
 from contextlib import closing
-from typing import Any
-
-from rmqcluster.tasks.storage.database import configured_database, connect
+from dataclasses import dataclass
+from typing import Any, ClassVar
 
 _QUERY = """
     select task.id, task.definition, worker.name as worker, (definition.content ->> 'wall_seconds')::float8 as wall,
@@ -25,18 +18,23 @@ _QUERY = """
     order by task.number"""
 
 
-def find(database: str) -> list[dict[str, Any]]:
-    """Query the database at this URL for the running tasks of draining workers.
+@dataclass(frozen=True, slots=True)
+class DrainingTasksRequest:
+    """A request for the result of `find`, which the answer has under the key "tasks"."""
+
+    KIND: ClassVar[str] = "draining tasks"
+
+
+def find() -> list[dict[str, Any]]:
+    """Query the scheduler's database for the running tasks of draining workers.
 
     In each entry, `seconds` is how long the current attempt has run, and `limit` is the task's time limit, if any.
     """
-    with closing(connect(database, "rmqcluster swarm up")) as connection:
+    from rmqcluster.tasks.storage.database import configured_database, connect  # only schedulers have psycopg
+
+    with closing(connect(configured_database(), "rmqcluster up")) as connection:
         rows = connection.execute(_QUERY).fetchall()
     return [
         {"id": row.id.hex, "name": row.definition, "worker": row.worker, "seconds": row.seconds or 0, "limit": row.wall}
         for row in rows
     ]
-
-
-if __name__ == "__main__":
-    json.dump(find(configured_database()), sys.stdout)

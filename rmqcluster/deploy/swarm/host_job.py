@@ -1,8 +1,8 @@
-"""The actions that a job, which is a short-lived Swarm service, carries out on one host.
+"""What a job, which is a short-lived Swarm service, does with the Docker engine or the volumes of one host.
 
-The job's image may be of any earlier release, so this module is not imported there. Instead, `command` puts its source
-on the job's command line, together with the source of its only import from rmqcluster. The function that is called
-there returns the job's exit code.
+`down` and `clean` have to work on a stack of any release, so these actions are no requests (`deploy/remote.py`), which
+the job's image would have to know. Instead, `command` puts this module's source on the job's command line, together
+with that of its only import from rmqcluster. The function that is called there returns the job's exit code.
 """
 
 import http.client
@@ -11,6 +11,7 @@ import json
 import os
 import socket
 import sys
+from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -23,14 +24,15 @@ NODE_VARIABLE = "SWARM_NODE_ID"  # Swarm fills it in with the id of the node tha
 WRONG_ENGINE = 77  # exit code: the socket does not lead to this node's engine
 NO_VOLUME = 66  # exit code: the volume does not exist
 OTHER_VOLUME = 65  # exit code: the volume is not as it is declared
+IN_USE = 75  # exit code: a container still uses a volume
 ANSWER_SECONDS = 60.0
 
 
-def command(*arguments: str) -> list[str]:
-    """Return the command line that calls a function of this module. Pass the function's name, then its arguments."""
+def command(action: Callable[..., int], *arguments: str) -> list[str]:
+    """Return the command line that calls this function of this module."""
     parser_source = Path(inspect.getfile(parse_json)).read_text("utf-8")
     source = Path(__file__).read_text("utf-8").replace(f"from {parse_json.__module__} import parse_json", parser_source)
-    return ["python3", "-I", "-c", source, *arguments]
+    return ["python3", "-I", "-c", source, action.__name__, *arguments]
 
 
 class _Connection(http.client.HTTPConnection):
@@ -71,6 +73,32 @@ def find_volume(name: str) -> int:
     """Return 0 if the volume exists on this host, NO_VOLUME if it does not, and 1 for any other answer."""
     status, _ = _ask("GET", f"/volumes/{quote(name, safe='')}")
     return {200: 0, 404: NO_VOLUME}.get(status, 1)
+
+
+def check_unused(volume: str) -> int:
+    """Return 0 if the volume exists on this host and no running container uses it, and 1 otherwise."""
+    if find_volume(volume) != 0:
+        return 1
+    return int(_ask("GET", f"/containers/json?filters={quote(json.dumps({'volume': [volume]}))}") != (200, []))
+
+
+def remove_volumes(label: str) -> int:
+    """Remove this host's volumes with this label. Return 0 if none is left, IN_USE if one is busy, and otherwise 1."""
+    status, listing = _ask("GET", f"/volumes?filters={quote(json.dumps({'label': [label]}))}")
+    if status != http.client.OK:
+        return 1
+    names = [volume["Name"] for volume in listing["Volumes"] or ()]
+    statuses = {_ask("DELETE", f"/volumes/{quote(name, safe='')}")[0] for name in names}
+    if http.client.CONFLICT in statuses:
+        return IN_USE
+    return int(bool(statuses - {http.client.NO_CONTENT, http.client.NOT_FOUND}))
+
+
+def end_drain(*containers: str) -> int:
+    """End the drain of the workers in these containers, with a second SIGTERM. Swarm cannot shorten a grace period."""
+    for container in containers:
+        _ask("POST", f"/containers/{quote(container, safe='')}/kill?signal=SIGTERM")  # it may be gone by now
+    return 0
 
 
 def compare_volume(name: str, wanted_json: str) -> int:

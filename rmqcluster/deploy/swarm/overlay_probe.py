@@ -2,7 +2,9 @@
 
 The mode `check` runs in a member's container. It takes one round, and exits with `DOUBTFUL` if anything looks wrong.
 The mode `measure` runs as a job on each host, and prints the probes that keep failing.
-A manager may have a later release than the container, so the path and the modes have to stay.
+
+Rolling update from 0.18.2: either side may be of that release, which has no request for this. So the path and the modes
+have to stay.
 """
 
 import os
@@ -21,7 +23,7 @@ from rmqcluster.supervisor.run.link_client import LinkClient
 
 CHECK = "check"
 MEASURE = "measure"
-DOUBTFUL = 10  # Python itself exits with 1 where an earlier release lacks this module.
+DOUBTFUL = 10  # not 1, with which Python itself exits after an error
 MEASURE_SECONDS = 20.0
 PAUSE_SECONDS = 0.7
 ROUNDS = 4  # enough for the other hosts to learn of a container that has just started

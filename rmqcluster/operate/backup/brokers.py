@@ -1,25 +1,21 @@
 """Handles the requests that backup and restore send to the brokers; `REQUESTS` lists them.
 
-Arguments and answers are JSON, because on Swarm this code runs in a member's container. A command of release 0.10 or
-earlier runs `python3 -m rmqcluster.operate.backup.brokers REQUEST` there, with the argument on standard input.
+Arguments and answers are JSON, because on Swarm this code runs in a member's container.
 """
 
-import json
-import sys
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from rmqcluster.base.retry import Retry
-from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.admin_api import AdminApi, common_plugins, listed_plugins
 from rmqcluster.broker.argument_types import EXACT, TYPED
 from rmqcluster.broker.definitions.export import without_helpers
 from rmqcluster.broker.erlang import as_json, json_call
 from rmqcluster.broker.http import ApiClosed
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.backup import exact
 from rmqcluster.operate.backup.contents import Row
 from rmqcluster.operate.backup.inside import InsideAdminApi
@@ -153,15 +149,3 @@ REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "declare": _declare,
     "grow": _grow,
 }
-
-
-def main(request: str) -> None:
-    try:
-        reply = {"answer": answer(Session(), request, parse_json(sys.stdin.buffer.read()))}
-    except RmqclusterError as error:
-        reply = {"error": str(error), "exit_code": error.exit_code}
-    sys.stdout.write(json.dumps(reply))
-
-
-if __name__ == "__main__":
-    main(sys.argv[1])

@@ -5,6 +5,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 from rmqcluster.base.hosting import Hosting
+from rmqcluster.deploy.releases import Releases
 
 if TYPE_CHECKING:
     from rmqcluster.operate.messages.requests import Operator
@@ -31,6 +32,10 @@ class ClusterTarget(ExitStack, ABC):
         `operator` gives the handler access to the file and the terminal on this host. If the handler fails, this raises
         an error with the same exit code.
         """
+
+    def running_releases(self) -> Releases:
+        """Return the releases of rmqcluster that the members run, as far as this host can find out."""
+        return {}
 
     def how_to_start(self) -> str:
         """Return advice to show when the cluster cannot be reached, such as how to start it.

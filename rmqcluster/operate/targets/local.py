@@ -10,6 +10,7 @@ from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.hosts import STACK_VARIABLE
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
+from rmqcluster.deploy.releases import UNRECORDED, Releases
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.targets.base import ClusterTarget
@@ -46,6 +47,12 @@ class DemoTarget(LocalTarget):
     @property
     def name(self) -> str:
         return f"the demo in {self.directory.absolute()}"
+
+    def running_releases(self) -> Releases:
+        try:
+            return {node.name: node.release or UNRECORDED for node in state.load(self.directory).nodes if node.is_up}
+        except OperationRefused:  # there is no demo yet
+            return {}
 
     def how_to_start(self) -> str:
         try:

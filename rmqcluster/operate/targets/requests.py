@@ -1,13 +1,11 @@
-"""The requests that a command can send to its target, and the functions that handle them.
+"""The requests that a command can send, their handlers, and the program that serves them on another host.
 
-A request is the part of a command that needs the cluster's network. For the demo and for plain hosts, it is handled in
-the command's own process. For a stack, a member's container runs `python3 -m rmqcluster.targets.requests`. That is
-this module's former name (see `_moved.py`). Other releases call it by that name, so the name has to keep working.
-
-The first frame (see `framing.py`) that the container reads is the request's `envelope`. A new kind of request or a new
-field needs no new VERSION, because a release refuses whatever it does not know.
+A request is the part of a command that needs the cluster's network, or the files of one of its hosts. For the demo and
+for plain hosts, it is handled in the command's own process. `deploy/remote.py` says how it gets anywhere else. Other
+releases run this module by its name, so the name has to stay.
 """
 
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any
@@ -16,14 +14,20 @@ from rmqcluster import __version__
 from rmqcluster.base.commands import BUILD_UP, Here, Shell
 from rmqcluster.base.config.container_setup import is_in_image
 from rmqcluster.base.hosting import Hosting
-from rmqcluster.base.text import printable
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.admin import purge
-from rmqcluster.deploy.swarm import contents
+from rmqcluster.deploy import remote
+from rmqcluster.deploy.relocation import handover
+from rmqcluster.deploy.relocation.transfer import MoveRequest
+from rmqcluster.deploy.swarm import draining_tasks
+from rmqcluster.deploy.swarm.draining_tasks import DrainingTasksRequest
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
-from rmqcluster.operate import framing
+from rmqcluster.operate import contents, framing
 from rmqcluster.operate.backup import brokers, message_requests
 from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
+from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.messages import requests as messages
 from rmqcluster.operate.messages.files import LocalOperator
@@ -32,8 +36,6 @@ from rmqcluster.operate.migration import requests as migration
 from rmqcluster.operate.migration.run import MigrationRequest
 from rmqcluster.operate.session import Session
 
-MODULE = "rmqcluster.targets.requests"
-VERSION = 1  # the version of the format of the envelope and the frames
 NO_OPERATOR = LocalOperator(lambda _: None)  # for a request that has no file and reports no progress
 Answer = dict[str, Any]
 
@@ -63,12 +65,20 @@ def _contents(session: Session, _request: ContentsRequest, _operator: Operator) 
     return {"text": contents.tables(administrator(session))}
 
 
+def _draining_tasks(_session: Session, _request: DrainingTasksRequest, _operator: Operator) -> Answer:
+    return {"tasks": draining_tasks.find()}
+
+
 def _migration(session: Session, request: MigrationRequest, operator: Operator) -> Answer:
     def say(line: str) -> None:
         operator.note(line)
         operator.progress(0)  # This raises if the operator's command has ended, so that no further step begins.
 
     return migration.answer(session, request, say)
+
+
+def _move(_session: Session, request: MoveRequest, operator: Operator) -> Answer:
+    return handover.answer(request, operator.note)
 
 
 def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answer:
@@ -91,12 +101,14 @@ class _RequestKind:
     answer: Callable[[Session, Any, Operator], Answer]
 
 
-_KINDS: Mapping[type[Request], _RequestKind] = {
+_KINDS: Mapping[type, _RequestKind] = {
     BackupRequest: _RequestKind("backup", _backup),
     BackupMessagesRequest: _RequestKind("backup messages", message_requests.answer),
     ContentsRequest: _RequestKind("contents", _contents),
+    DrainingTasksRequest: _RequestKind(DrainingTasksRequest.KIND, _draining_tasks),
     MessageRequest: _RequestKind("messages", messages.answer),
     MigrationRequest: _RequestKind("migration", _migration),
+    MoveRequest: _RequestKind(MoveRequest.KIND, _move),
     PurgeRequest: _RequestKind("purge", _purge),
 }
 
@@ -106,28 +118,24 @@ def answer(session: Session, request: Request, operator: Operator) -> Answer:
     return _KINDS[type(request)].answer(session, request, operator)
 
 
+def send(program: Piped, request: Request, operator: Operator | None) -> Answer:
+    """Have `program`, which runs this module elsewhere, handle the request. Return its answer, or raise its error."""
+    return framing.checked(framing.exchange(program, envelope(request), operator or NO_OPERATOR))
+
+
 def envelope(request: Request) -> dict[str, Any]:
-    """Return the JSON object that carries the request to a container.
-
-    Its field "command" says how the operator calls rmqcluster, so that the advice in the answer can be pasted into the
-    operator's shell.
-    """
-    return {
-        "version": VERSION,
-        "command": Here.shell.prefix,
-        "kind": _KINDS[type(request)].name,
-        "fields": framing.given_fields(request),
-    }
+    """Return the JSON object that carries the request to another host."""
+    return remote.envelope(_KINDS[type(request)].name, request)
 
 
-def _from_envelope(received: Mapping[str, Any]) -> Request:
+def _from_envelope(received: Mapping[str, Any]) -> Any:
     """Return the request that an envelope carries.
 
     Raises ConfigurationError for a version, kind or field that this release does not know. Ignoring a field would be
     unsafe, because it could be a limit.
     """
     request_type = next((candidate for candidate, kind in _KINDS.items() if kind.name == received.get("kind")), None)
-    if received.get("version") != VERSION:
+    if received.get("version") != remote.VERSION:
         unknown = f"version {received.get('version')} of the requests"
     elif request_type is None:
         unknown = f"the request {received.get('kind')}"
@@ -140,12 +148,18 @@ def _from_envelope(received: Mapping[str, Any]) -> Request:
     )
 
 
-def _in_container(received: dict[str, Any], operator: Operator) -> Answer:
-    """Handle the request in the envelope that this container has received."""
+def _answer_envelope(received: dict[str, Any], operator: Operator) -> Answer:
+    """Handle the request in the envelope that this program has received."""
     hosting = Hosting.SWARM if is_in_image() else Hosting.SSH
     Here.shell = Shell(program=received.get("command") or Here.shell.program, hosting=hosting)
     return answer(Session(), _from_envelope(received), operator)
 
 
+def _answer_job(say: Say) -> Answer:
+    return _answer_envelope(parse_json(sys.argv[1]), LocalOperator(lambda _: None, say=say))
+
+
 if __name__ == "__main__":
-    framing.serve(_in_container)
+    if sys.argv[1:]:
+        sys.exit(remote.serve_job(_answer_job))
+    framing.serve(_answer_envelope)

@@ -8,19 +8,22 @@ from typing import TYPE_CHECKING
 
 from rmqcluster.base.commands import Command, shell_word
 from rmqcluster.base.hosting import Hosting
+from rmqcluster.deploy import remote
+from rmqcluster.deploy.releases import Releases
 from rmqcluster.deploy.swarm.deploy import ownership
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable
+from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import wanted
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import TheStack
 
 if TYPE_CHECKING:
     from rmqcluster.operate.messages.requests import Operator
-    from rmqcluster.operate.targets.request_container import MemberContainer
     from rmqcluster.operate.targets.requests import Answer, Request
 
 OWNERSHIP_SECONDS = 3.0  # how long a command that needs no Swarm waits for it to tell whose stack this is
@@ -37,24 +40,26 @@ class StackTarget(ClusterTarget):
     def __init__(self, choice: TheStack) -> None:
         super().__init__()
         self._choice = choice
-        # Containers are kept so that each is probed only once. During an update, their releases differ.
-        self._containers: dict[str, MemberContainer] = {}
 
     def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
-        from rmqcluster.operate.targets.requests import NO_OPERATOR
-
-        return self.member().ask(request, operator or NO_OPERATOR)
-
-    def member(self) -> "MemberContainer":
-        """Return a container in which to handle requests: a member's on this host, or else a temporary one.
-
-        Raises EngineUnavailable.
-        """
+        """Handle the request in a member's container on this host, or else in a temporary one."""
         # Imported late, because it is slow to import and most commands send no request.
-        from rmqcluster.operate.targets.request_container import MemberContainer
+        from rmqcluster.operate.targets import requests
 
-        container = self.inside.container(*MEMBERS)
-        return self._containers.setdefault(container, MemberContainer(self.inside.engine, container))
+        engine = self.inside.engine
+        argv = [engine.program(), "exec", "-i", self.inside.container(*MEMBERS), "python3", "-m", remote.MODULE]
+        return requests.send(Piped("rmqcluster in the stack", argv, engine.program_environment()), request, operator)
+
+    def running_releases(self) -> Releases:
+        # The command itself reports a missing engine or setting, and may work although Swarm has no leader.
+        with (
+            suppress(EngineUnavailable, ConfigurationError),
+            closing(Engine(os.environ)) as engine,
+        ):
+            with engine.answering_within(OWNERSHIP_SECONDS):
+                engine.services(self.stack)
+            return image_facts.running_releases(engine, self.stack)
+        return {}
 
     @property
     def name(self) -> str:

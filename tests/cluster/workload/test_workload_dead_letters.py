@@ -10,7 +10,7 @@ from rmqcluster.broker.admin import purge
 from rmqcluster.cluster.core.workload.sample import DeadEnd, DeadEndCause, DeadLetterCount, DeadLetterStrategy
 from rmqcluster.cluster.status.queue_problems import queues_of
 from rmqcluster.cluster.status.top import top_parts
-from rmqcluster.deploy.swarm import contents
+from rmqcluster.operate import contents
 from tests.cluster.workload.simulated_workload import HOUR, MINUTE, Watched, queue, sample, with_queue
 
 NO_ROUTE = DeadEnd(DeadEndCause.NO_ROUTE, "dlx", keys=("gone",), declaration={"type": "topic"})

@@ -13,7 +13,6 @@ from rmqcluster.cli.main import run
 from rmqcluster.deploy.demo import acts, change, layout, node, passed_on, setups, state, tasks, tls
 from rmqcluster.deploy.demo.platform import DemoPlatform
 from rmqcluster.deploy.rollout import planner
-from rmqcluster.deploy.rollout.files import setting_notes
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import Intent, Observed, StepKind, Underway
 from rmqcluster.deploy.rollout.survey import unanswered
@@ -23,9 +22,6 @@ from tests.deploy.demo.platform_rig import (
 )
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.receivers import Webhook
-
-GRACE = "RMQCLUSTER_PEER_TIMEOUT_SECONDS"
-LONGER_GRACE = (f"{GRACE}: 1.5 -> 15", *setting_notes(GRACE, "15"))
 
 
 def begin(platform, name):
@@ -44,7 +40,7 @@ def test_the_record_of_an_earlier_release_opens_and_only_the_release_differs(rig
     file.write_text(json.dumps(record))
     before = rig.platform(agreed=False).observe()
 
-    expected = True, (f"rmqcluster: an earlier release -> {__version__}", *LONGER_GRACE), "4.1.3"
+    expected = True, (f"rmqcluster: an earlier release -> {__version__}",), "4.1.3"
     assert [(one.deployed, one.differences, one.version) for one in before.seats[:3]] == [expected] * 3
     assert rig.platform().observe() == before
     assert (rig.directory / setups.PLUGINS).read_text() == setups.DEFAULT_PLUGINS
@@ -58,7 +54,7 @@ def test_a_member_of_another_release_differs_until_it_is_restarted(rig, monkeypa
     assert change.checked(rig.demo, rig.wanted()).refusals == ("refused by this release",)
     platform = rig.platform()
     differences = [one.differences for one in platform.observe().seats[:3]]
-    assert differences == [(f"rmqcluster: 0.0.1 -> {__version__}", *LONGER_GRACE), (), ()]
+    assert differences == [(f"rmqcluster: 0.0.1 -> {__version__}",), (), ()]
     platform.deploy(["rmq1"])
     assert rig.platform().observe().seat("rmq1").differences == ()
 

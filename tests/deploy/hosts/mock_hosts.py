@@ -94,9 +94,9 @@ class MockMachine(Machine):
     def own_address(self, peer):
         return self._name
 
-    def start_transfer(self, identity, arguments, key):
+    def start_transfer(self, identity, fields, key):
         """Run the real program, with both of its ends on loopback."""
-        super().start_transfer(identity, [arguments[0], "127.0.0.1", *arguments[2:]] if key else arguments, key)
+        super().start_transfer(identity, {**fields, "address": "127.0.0.1"}, key)
 
     def reaches(self, host, ports):
         return layout.REDIS_UNIT in self._hosts.get(host, self._systemd).units

@@ -8,6 +8,7 @@ import random
 from dataclasses import dataclass, replace
 
 from rmqcluster.base.process.programs import Completed
+from rmqcluster.cluster.core.operations import TOO_FEW_REPLICAS
 from rmqcluster.cluster.core.versions import series
 from rmqcluster.deploy.rollout.loop import Rollout, Timer
 from rmqcluster.deploy.rollout.model import Companion, Deployment, Intent, Seat
@@ -195,7 +196,7 @@ class World:
         self.restarted.append(name)
 
     undrainable = False
-    drain_refusal = Completed(1, json.dumps({"outcome": "refused", "text": "needed by q: too few replicas"}).encode())
+    drain_refusal = Completed(1, json.dumps({"outcome": "refused", "text": "q", "code": TOO_FEW_REPLICAS}).encode())
 
     def roll_back(self, name):
         self._point()

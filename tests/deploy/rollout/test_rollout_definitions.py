@@ -7,9 +7,9 @@ import pytest
 
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.cli.rollout import PlanOptions, report_drift, show
-from rmqcluster.deploy.rollout.definitions import arguments, from_json, with_correction
+from rmqcluster.deploy.rollout.definitions import arguments, with_correction
 from rmqcluster.deploy.rollout.loop import PASSING_SECONDS, NotReplicated, Rollout, Timer
-from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan
+from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.deploy.rollout.text import plan_text
 from rmqcluster.errors import CommandFailed, ExitCode, OperationRefused
 from tests.deploy.rollout.rollout_world import World
@@ -19,10 +19,7 @@ BUSY = Completed(ExitCode.TRY_AGAIN)
 
 
 def comparison(*, is_due):
-    """Return the answer as an earlier release gives it."""
-    fields = asdict(DefinitionsPlan(is_due=is_due))
-    del fields["failure"]
-    return Completed(0, json.dumps({"definitions": fields}).encode())
+    return Completed(0, json.dumps({"definitions": asdict(DefinitionsPlan(is_due=is_due))}).encode())
 
 
 class DefiningWorld(World):
@@ -119,26 +116,6 @@ def test_what_a_correction_discards_is_shown_before_it_is_agreed_to(is_due):
 
     run(world, with_correction(plan))
     assert world.actions == ["define"]
-
-
-@pytest.mark.parametrize(
-    ("section", "name", "consent"),
-    [
-        ("policies", "/ cap", Consent.DISCARD),
-        ("parameters", "/ operator_policy cap", Consent.DISCARD),
-        ("parameters", "/ shovel cap", None),
-        ("queues", "/ orders", None),
-    ],
-)
-def test_an_earlier_release_cannot_vouch_for_a_policy(section, name, consent):
-    row = {"action": "add", "cause": "edit", "section": section, "name": name, "text": name}
-    fields = asdict(DefinitionsPlan((row,), is_due=True))
-    document = {"definitions": {name: value for name, value in fields.items() if "discards" not in name}}
-
-    [step] = DefiningWorld(Completed(0, json.dumps(document).encode())).plan().steps
-
-    assert step.consent is consent
-    assert "--no-discards" not in arguments(from_json(document))
 
 
 @pytest.mark.parametrize("is_late", [False, True])

@@ -8,7 +8,7 @@ import pytest
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
 from rmqcluster.deploy.rollout.loop import NotReplicated, request_restart
-from rmqcluster.errors import ExitCode, NotRunning
+from rmqcluster.errors import NotRunning
 from tests.deploy.rollout.rollout_world import Killed, Spec, World, node
 
 ALARMS = ("memory", "disk")
@@ -53,8 +53,6 @@ class PublishingWorld(World):
         effect = self._effect(arguments[-1])
         assert effect != "off"
         assert not self._survey().alarms, "a blocked connection would keep its queue"
-        if effect == "old":
-            return Completed(ExitCode.USAGE)
         return Completed(0, json.dumps({"message": {"outcome": effect, "detail": "its reason"}}).encode())
 
     def roll_back(self, name):
@@ -107,7 +105,6 @@ def test_a_second_command_compares_with_what_the_first_has_seen(after, kill_at):
         ("refused", "refused-too", "a test message failed", 3),
         ("delivered", "untested", "not tested with a message: its reason", 3),
         ("delivered", "off", "not tested with a message: RMQCLUSTER_LOGIN_CHECK_SECONDS is 0", 3),
-        ("old", "old-too", "not tested with a message: the image has an older", 3),
     ],
 )
 def test_a_change_that_makes_nothing_worse_arrives_and_names_what_is_unconfirmed(before, after, caveat, count):

@@ -194,15 +194,14 @@ def test_nothing_rotates_before_an_adoption():
         ({"provisioned": False}, True),
         ({"provisioned": None}, True),
         ({"provisioned": None, "adopting": True}, False),
-        ({}, False),  # an older image
         ({"unsettled": "m2 boots"}, True),
     ],
 )
 def test_clients_get_new_passwords_once_the_brokers_are_known_to_have_them(step, told, waits):
     found = Observer(rotating()).observe()
-    older = {key: one for key, one in asdict(found.survey).items() if key not in ("provisioned", "adopting")}
+    others = {key: one for key, one in asdict(found.survey).items() if key not in ("provisioned", "adopting")}
     deployment = replace(found.deployment, intent=Intent(rotating=dict.fromkeys(CREDENTIALS, "")))
-    found = replace(found, deployment=deployment, survey=survey.from_json(older | told))
+    found = replace(found, deployment=deployment, survey=survey.from_json(others | told))
 
     assert isinstance(moves.next_move(found, step), moves.Await) == waits
 

@@ -136,11 +136,6 @@ def test_an_operation_that_is_waited_for_is_told_once():
         ({"code": NO_KEYRING}, NONSENSE, OperationRefused),
         ({"code": "refused"}, "cannot follow a change of the cookie", PlatformUnavailable),
         (None, NONSENSE, PlatformUnavailable),
-        (
-            None,
-            "rmqcluster: rabbit@b … so it cannot follow a change of the cookie. Update",
-            OperationRefused,
-        ),  # 444c79a
     ],
 )
 def test_a_switch_of_the_cookie_is_judged_by_its_code(out, err, error):

@@ -69,14 +69,7 @@ def test_a_cleaned_stack_gets_its_accounts_queues_and_tasks_back(deployed, run, 
         assert "not included (stack fog runs no PostgreSQL" in run("backup", "other.zip")[1]
 
 
-@pytest.mark.parametrize(
-    ("script", "code", "words"),
-    [
-        ("""echo '["0.1.0", []]'""", 78, "an rmqcluster without backups"),
-        ("""printf '{"answer": {'""", 69, "broke off"),
-    ],
-)
-def test_a_container_that_cannot_answer_leaves_no_file(deployed, run, tmp_path, script, code, words):
-    found, _, err = run("backup", "b.zip", **deployed.environment, **docker(tmp_path, script))
+def test_a_container_that_cannot_answer_leaves_no_file(deployed, run, tmp_path):
+    code, _, err = run("backup", "b.zip", **deployed.environment, **docker(tmp_path, "printf ="))
 
-    assert (found, words in err, os.listdir()) == (code, True, [])
+    assert (code, "broke off" in err, os.listdir()) == (69, True, [])

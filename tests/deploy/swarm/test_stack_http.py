@@ -5,13 +5,22 @@ import http.server
 import json
 import threading
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
+from unittest.mock import Mock, patch
 from urllib.parse import unquote
 
 import pytest
 
-from rmqcluster.deploy.swarm import contents, purge, volumes
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.broker.http import ManagementClient
+from rmqcluster.deploy.swarm import host_job
+from rmqcluster.deploy.swarm.deploy import acts
+from rmqcluster.deploy.swarm.engine import containers
+from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.targets import requests
+from rmqcluster.operate.targets.requests import ContentsRequest, PurgeRequest
+from tests.deploy.swarm.stack_fakes import node
 from tests.support.common import PATIENCE_SECONDS
 from tests.support.engine_server import EngineServer
 
@@ -55,46 +64,50 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def management(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Management]:
-    """The only broker that answers, and the one that is asked second."""
-    (tmp_path / "password").write_text("the-password \n")
-    monkeypatch.setenv("MQ_ADMIN_USER", "admin")
-    monkeypatch.setenv("MQ_ADMIN_PASS_FILE", str(tmp_path / "password"))
+def management() -> Iterator[Management]:
     with Management() as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True)
         thread.start()
-        monkeypatch.setattr(purge, "MEMBERS", ("127.0.0.2", "127.0.0.1"))
-        monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(server.server_port))
         yield server
         server.shutdown()
         thread.join(PATIENCE_SECONDS)
+
+
+def ask(management: Management, request: Any, password: str = "the-password ") -> dict[str, Any]:
+    client = ManagementClient(
+        f"127.0.0.1:{management.server_port}", "admin", Secret(password), None, PATIENCE_SECONDS, 2**20
+    )
+    with patch.object(requests, "administrator", return_value=client):
+        return requests.answer(Mock(), request, requests.NO_OPERATOR)
 
 
 def queue(name: str, kind: str = "quorum", vhost: str = "/fog", **more: Any) -> dict[str, Any]:
     return {"name": name, "vhost": vhost, "type": kind, **more}
 
 
-def test_every_queue_is_purged(management: Management, capsys: pytest.CaptureFixture[str]) -> None:
-    """Classic and quorum queues of all vhosts, whatever their names hold; the first broker that answers does it."""
+def test_every_queue_is_purged(management: Management) -> None:
+    """Classic and quorum queues of all vhosts, whatever their names hold."""
     management.queues = [queue("a", messages_ready=3), queue("b/c d", "classic", vhost="/")]
 
-    assert purge.main() == 0
+    answer = ask(management, PurgeRequest())
+
+    assert answer["is_complete"]
     assert management.purged == ["/fog a", "/ b/c d"]
-    assert capsys.readouterr().out.splitlines() == [
+    assert answer["text"].splitlines() == [
         *("/fog a: purged (3 ready)", "/ b/c d: purged (unknown ready)", "queues: 2")
     ]
 
 
-def test_queues_and_rights_are_shown(management: Management, capsys: pytest.CaptureFixture[str]) -> None:
+def test_queues_and_rights_are_shown(management: Management) -> None:
     """What waits, the limit of the queue or of its policy, consumers and replicas; and who may do what."""
     counts = {"messages_ready": 3, "messages_unacknowledged": 2, "consumers": 1}
     quorum = {"arguments": {"x-max-length": 100}, "members": ["a", "b", "c"], "online": ["a", "b"]}
     rights = {"user": "worker1", "configure": "", "write": "^x$", "read": ".*"}
     management.queues = [queue("a", **counts, **quorum, **rights), queue("b", "classic", arguments={}, **rights)]
 
-    assert contents.main() == 0
-    assert [line.split() for line in capsys.readouterr().out.splitlines()] == [
-        [],
+    answer = ask(management, ContentsRequest())
+
+    assert [line.split() for line in answer["text"].splitlines()] == [
         ["QUEUE", "READY", "UNACKED", "LIMIT", "CONSUMERS", "REPLICAS"],
         ["/fog", "a", "3", "2", "100", "1", "2", "of", "3"],
         ["/fog", "b", "?", "?", "-", "?", "1", "of", "1"],
@@ -104,72 +117,70 @@ def test_queues_and_rights_are_shown(management: Management, capsys: pytest.Capt
     ]
 
 
-def test_streams_are_left_alone(management: Management, capsys: pytest.CaptureFixture[str]) -> None:
+def test_streams_are_left_alone(management: Management) -> None:
     """RabbitMQ cannot purge a stream, and it is said that its messages stay."""
     management.queues = [queue("s", "stream")]
 
-    assert purge.main() == 0
+    answer = ask(management, PurgeRequest())
+
+    assert answer["is_complete"]
     assert management.purged == []
-    assert "/fog s: a stream, left alone" in capsys.readouterr().out
+    assert "/fog s: a stream, left alone" in answer["text"]
 
 
-def test_a_queue_that_refuses_does_not_save_the_others(
-    management: Management, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """The rest is purged, the refusal is reported, and the exit code says that not all was done."""
+def test_a_queue_that_refuses_does_not_save_the_others(management: Management) -> None:
+    """The rest is purged, the refusal is reported, and the answer says that not all was done."""
     management.queues = [queue("a"), queue("b"), queue("c")]
     management.refused = {"b": 405}
 
-    assert purge.main() == 1
+    answer = ask(management, PurgeRequest())
+
+    assert not answer["is_complete"]
     assert management.purged == ["/fog a", "/fog c"]
-    assert "/fog b: not purged (HTTP 405)" in capsys.readouterr().out
+    assert "/fog b: not purged (HTTP 405)" in answer["text"]
 
 
 @pytest.mark.parametrize("name", [".", ".."])
-def test_a_queue_named_like_a_directory_is_not_addressed(
-    management: Management, capsys: pytest.CaptureFixture[str], name: str
-) -> None:
+def test_a_queue_named_like_a_directory_is_not_addressed(management: Management, name: str) -> None:
     """RabbitMQ reads DELETE /api/queues/VHOST/./contents as: delete the queue `contents`."""
     management.queues = [queue(name), queue("contents")]
 
-    assert purge.main() == 1
+    answer = ask(management, PurgeRequest())
+
+    assert not answer["is_complete"]
     assert management.purged == ["/fog contents"]
-    assert f"/fog {name}: not purged" in capsys.readouterr().out
+    assert f"/fog {name}: not purged" in answer["text"]
 
 
-def test_no_queue_is_fine(management: Management, capsys: pytest.CaptureFixture[str]) -> None:
+def test_no_queue_is_fine(management: Management) -> None:
     """Nothing to do is success, and is said."""
-    assert purge.main() == 0
-    assert capsys.readouterr().out == "queues: 0\n"
+    answer = ask(management, PurgeRequest())
+
+    assert answer["is_complete"]
+    assert answer["text"] == "queues: 0"
 
 
-def test_a_wrong_login_purges_nothing(
-    management: Management, capsys: pytest.CaptureFixture[str], tmp_path: Path
-) -> None:
-    """Words with the reason and the exit code for what cannot be reached; the password is not in them."""
-    (tmp_path / "password").write_text("other-password")
+def test_a_wrong_login_purges_nothing(management: Management) -> None:
     management.queues = [queue("a")]
 
-    assert purge.main() == 69
-    said = capsys.readouterr()
-    assert said.err == "nothing was purged, or not all: 127.0.0.1: HTTP 401\n"
-    assert management.purged == []
+    with pytest.raises(BrokerUnavailable, match=r"nothing was purged, or not all: .*401") as raised:
+        ask(management, PurgeRequest(), "other-password")
+
+    assert ("other-password" in str(raised.value), management.purged) == (False, [])
 
 
-def test_nobody_to_ask_is_told(management: Management, capsys: pytest.CaptureFixture[str]) -> None:
-    """With no broker in reach the command ends, and says so."""
+def test_nobody_to_ask_is_told(management: Management) -> None:
     management.shutdown()
     management.server_close()
 
-    assert purge.main() == 69
-    assert "127.0.0.1: " in capsys.readouterr().err
+    with pytest.raises(BrokerUnavailable, match="nothing was purged"):
+        ask(management, PurgeRequest())
 
 
 @pytest.fixture
 def host(server: EngineServer, monkeypatch: pytest.MonkeyPatch) -> EngineServer:
     """One host's engine, with two volumes of the stack."""
-    monkeypatch.setattr(volumes, "SOCKET", str(server.socket))
-    monkeypatch.setattr(volumes, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(host_job, "SOCKET", str(server.socket))
     server.answers |= {
         "GET /volumes": (200, {"Volumes": [{"Name": "fog_a"}, {"Name": "fog_b"}]}),
         "DELETE /volumes/fog_a": (204, b""),
@@ -178,57 +189,45 @@ def host(server: EngineServer, monkeypatch: pytest.MonkeyPatch) -> EngineServer:
     return server
 
 
-def test_all_volumes_of_the_stack_go(host: EngineServer) -> None:
-    """Each volume with the stack's label is removed, and that is success."""
-    assert volumes.main("fog") == 0
+@pytest.mark.parametrize(("status", "code"), [(204, 0), (404, 0), (409, host_job.IN_USE), (500, 1)])
+def test_each_volume_of_the_stack_is_tried(host: EngineServer, status: int, code: int) -> None:
+    host.answers["DELETE /volumes/fog_a"] = (status, b"")
+
+    assert host_job.remove_volumes("stack=fog") == code
     assert host.changes == ["DELETE /volumes/fog_a", "DELETE /volumes/fog_b"]
-    assert host.asked[0] == '/volumes?filters={"label": ["com.docker.stack.namespace=fog"]}'
+    assert host.asked[0] == '/volumes?filters={"label": ["stack=fog"]}'
 
 
-@pytest.mark.parametrize("none", [[], None])
-def test_no_volume_is_fine(host: EngineServer, none: list[object] | None) -> None:
-    """A host that never had one is done, whichever way the engine says nothing."""
-    host.answers["GET /volumes"] = (200, {"Volumes": none})
+@pytest.mark.parametrize(
+    ("answer", "code"), [((200, {"Volumes": []}), 0), ((200, {"Volumes": None}), 0), ((500, b""), 1)]
+)
+def test_no_volume_is_fine_but_no_list_is_not(host: EngineServer, answer: Any, code: int) -> None:
+    host.answers["GET /volumes"] = answer
 
-    assert volumes.main("fog") == 0
-    assert host.changes == []
-
-
-def test_a_volume_in_use_is_tried_again(host: EngineServer) -> None:
-    """Containers of the stack may still stop: the volume goes when they have ended; one that has gone is gone."""
-    states = iter([409, 409, 204])
-    host.answers["DELETE /volumes/fog_a"] = lambda: (next(states), b"")
-    host.answers["DELETE /volumes/fog_b"] = (404, {})
-
-    assert volumes.main("fog") == 0
-    assert host.changes.count("DELETE /volumes/fog_a") == 3
-    assert host.changes.count("DELETE /volumes/fog_b") == 1
+    assert (host_job.remove_volumes("stack=fog"), host.changes) == (code, [])
 
 
-def test_a_volume_that_stays_in_use_is_told(
-    host: EngineServer, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """At the deadline it is named, and the exit code says that something is left."""
-    monkeypatch.setattr(volumes, "IN_USE_SECONDS", 0.05)
-    host.answers["DELETE /volumes/fog_a"] = (409, b"")
+@pytest.mark.parametrize(
+    ("codes", "seconds", "are_gone"),
+    [
+        ([host_job.IN_USE, host_job.IN_USE, 0], PATIENCE_SECONDS, True),
+        ([host_job.IN_USE], 0, False),
+        ([1], PATIENCE_SECONDS, False),
+    ],
+)
+def test_only_a_volume_in_use_is_tried_again(monkeypatch: pytest.MonkeyPatch, codes, seconds, are_gone) -> None:
+    """Containers of the stack may still be stopping."""
+    remaining = list(codes)
+    monkeypatch.setattr(acts, "POLL_SECONDS", 0)
+    monkeypatch.setattr(acts, "IN_USE_SECONDS", seconds)
+    monkeypatch.setattr(containers, "on_hosts", lambda *_: {"id-manager1": Completed(remaining.pop(0))})
 
-    assert volumes.main("fog") == 1
-    assert capsys.readouterr().err == "fog_a could not be removed\n"
+    assert acts.remove_volumes(Mock(nodes=lambda: [node("manager1")]), "fog", "image", print) == are_gone
+    assert remaining == []
 
 
-def test_an_error_is_not_waited_for(host: EngineServer, capsys: pytest.CaptureFixture[str]) -> None:
-    """What no waiting fixes ends at once; the other volumes have been removed."""
-    host.answers["DELETE /volumes/fog_a"] = (500, b"")
+@pytest.mark.parametrize(("status", "users", "code"), [(200, [], 0), (200, [{"Id": "c"}], 1), (404, [], 1)])
+def test_a_volume_is_unused_if_it_exists_and_no_container_has_it(host: EngineServer, status, users, code) -> None:
+    host.answers |= {"GET /volumes/old": (status, {}), "GET /containers/json": (200, users)}
 
-    assert volumes.main("fog") == 1
-    assert host.changes == ["DELETE /volumes/fog_a", "DELETE /volumes/fog_b"]
-    assert capsys.readouterr().err == "fog_a could not be removed\n"
-
-
-def test_an_engine_that_refuses_is_told(host: EngineServer) -> None:
-    """No list of volumes is no empty list."""
-    host.answers["GET /volumes"] = (500, b"")
-
-    with pytest.raises(SystemExit, match="the engine answered HTTP 500"):
-        volumes.main("fog")
-    assert host.changes == []
+    assert host_job.check_unused("old") == code

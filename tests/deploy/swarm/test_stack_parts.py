@@ -162,9 +162,7 @@ def test_without_swarms_managers_this_host_is_looked_at(
     deployed: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch, arguments: tuple[str, ...]
 ) -> None:
     """Most managers are lost: what Swarm would say is said to be unreachable, and the container here is asked."""
-    monkeypatch.setattr(
-        "rmqcluster.operate.targets.request_container.MemberContainer.ask", lambda *_: {"text": "its queues"}
-    )
+    monkeypatch.setattr("rmqcluster.operate.targets.stack.StackTarget.ask", lambda *_: {"text": "its queues"})
     lost = (503, {"message": "The swarm does not have a leader"})
     deployed.answers |= {f"GET /{what}": lost for what in ("services", "tasks", "nodes")}
     deployed.commands += [frame(f"words {number}\n") for number in range(3)]

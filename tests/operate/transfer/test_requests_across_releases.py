@@ -22,19 +22,14 @@ from tests.support.common import PATIENCE_SECONDS
 from tests.support.engine_server import HERE, TEMPLATE, engine_server
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
-THIS, UNSIGNED, SIGNED = "this", "a4d8dd7a", "c3048f25"
-RELEASES = (THIS, UNSIGNED, SIGNED)
-PAIRS = [*((THIS, stack) for stack in RELEASES), (UNSIGNED, THIS), (SIGNED, THIS)]
+THIS = "this"
+RELEASES = (THIS, releases.PREVIOUS)
+PAIRS = [*((THIS, stack) for stack in RELEASES), (releases.PREVIOUS, THIS)]
 
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory):
-    unpacked = {commit: releases.unpack(commit, tmp_path_factory.mktemp(commit)) for commit in (UNSIGNED, SIGNED)}
-    for source in unpacked.values():  # their scripts ask the members by their names in a stack
-        script = source / "rmqcluster/swarm/purge.py"
-        assert "in MEMBERS[" in script.read_text()
-        script.write_text(script.read_text().replace("in MEMBERS[", 'in ["127.0.0.1"]['))
-    return {THIS: releases.ROOT, **unpacked}
+    return {THIS: releases.ROOT, releases.PREVIOUS: releases.unpack(releases.PREVIOUS, tmp_path_factory.mktemp("old"))}
 
 
 @pytest.fixture
@@ -51,7 +46,7 @@ def between(place, sources, tmp_path_factory):
         (tools / "docker").write_text(f'#!/bin/sh\nshift 3\ncd {tools}\nexec env -i {variables} "$@"\n')
         (tools / "docker").chmod(0o755)
         outside = {**engine.environment, "PATH": path, "PYTHONPATH": str(sources[own])}
-        program = [sys.executable, "-m", "rmqcluster", *(["--stack", "fog"] if own == THIS else ["swarm"])]
+        program = [sys.executable, "-m", "rmqcluster", "--stack", "fog"]
 
         def run(*words, typed="", **more):
             done = subprocess.run(
@@ -94,18 +89,7 @@ def test_messages_and_definitions_go_to_this_host_and_back(place, between, own, 
 def test_an_error_keeps_its_exit_code_and_advises_a_command_for_this_shell(between, own, stack):
     code, _, err = between(own, stack)("migrate", "--abort")
 
-    prefix = "rmqcluster --stack fog" if own == THIS else "rmqcluster"  # as they print their own stack's errors
-    assert (code, f"Begin one:  {prefix} migrate --from URL --plan" in err) == (64, True), err
-
-
-@pytest.mark.parametrize(
-    ("stack", "code", "words"),
-    [(UNSIGNED, 78, "name the source with --from"), (SIGNED, 64, "no migration"), (THIS, 64, "no migration")],
-)
-def test_only_a_stack_that_signs_its_journal_is_asked_for_the_source(between, stack, code, words):
-    result, _, err = between(THIS, stack)("migrate", "--finish")
-
-    assert (result, words in err) == (code, True), err
+    assert (code, "Begin one:  rmqcluster --stack fog migrate --from URL --plan" in err) == (64, True), err
 
 
 def admit_administrator(place):
@@ -129,7 +113,7 @@ def test_a_purge_deletes_only_after_a_yes(place, between, stack):
     code, out, _ = run("purge", typed="y\n")
     assert (code, f"{place.vhost} a: purged" in out, place.count("a")) == (0, True, 0), out
     done = json.loads(run("purge", "--yes", "--json")[1])
-    assert (done["outcome"], done["queues"] is None) == ("done", stack != THIS)
+    assert (done["outcome"], bool(done["queues"])) == ("done", True)
 
 
 def test_plain_hosts_are_purged_as_far_as_the_administrator_has_rights(place, capsys):

@@ -361,7 +361,7 @@ def test_an_interrupted_move_duplicates_nothing(place):
 @pytest.mark.ci
 def test_through_a_pipe_as_on_swarm(place, monkeypatch):
     """Nothing leaves the queue that is not on this side's disk."""
-    program = Piped("it", [sys.executable, "-m", requests.MODULE], dict(os.environ))
+    program = Piped("it", [sys.executable, "-m", requests.__name__], dict(os.environ))
 
     def ask(request, operator):
         return framing.checked(framing.exchange(program, requests.envelope(request), operator))

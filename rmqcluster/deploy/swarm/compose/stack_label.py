@@ -109,15 +109,6 @@ def stands_for(recorded: Any, value: Any) -> bool:
     return bool(recorded == (_mask(value) if _MASK.fullmatch(str(recorded)) else value))
 
 
-def signs_nothing(found: str | None) -> bool:
-    """Tell whether `found`, a member's label, is from a release that did not yet sign its records in Redis.
-
-    Such a label is recognised by having none of the settings that came later.
-    """
-    later_settings = ("REDIS_USER", "RMQCLUSTER_HTTP_HOSTS", "RMQCLUSTER_SIZE")
-    return found is not None and not any(f'"{name}":' in found for name in later_settings)
-
-
 def differences(
     service: Mapping[str, Any], label: str | None, secrets: Collection[str] = ()
 ) -> list[ServiceChange] | None:

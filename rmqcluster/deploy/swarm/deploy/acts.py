@@ -6,15 +6,16 @@ from contextlib import suppress
 from rmqcluster.base.commands import DOWN
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
+from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.deploy import drain
 from rmqcluster.deploy.swarm.deploy.stop_limits import StopLimits
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import ROLE_LABEL, STACK_LABEL, WORKER_ROLE, InUse, Missing
-from rmqcluster.deploy.swarm.volumes import MODULE as VOLUMES_MODULE
 from rmqcluster.errors import CommandFailed
 
 DOWN_SECONDS = 90.0  # well above the stop grace periods of the servers
+IN_USE_SECONDS = 60.0  # containers of a stack that was just removed may still be stopping
 VOLUMES_SECONDS = 120.0
 POLL_SECONDS = 1.0
 
@@ -109,8 +110,11 @@ def remove_volumes(engine: Engine, stack: str, image: str, say: Say) -> bool:
 
     For each host that could not be reached or failed, it prints the command for removing them by hand.
     """
-    argv = ["python3", "-m", VOLUMES_MODULE, stack]
-    outcomes = containers.on_hosts(engine, stack, image, argv, VOLUMES_SECONDS)
+    argv = host_job.command(host_job.remove_volumes, f"{STACK_LABEL}={stack}")
+    outcomes = Retry(IN_USE_SECONDS, POLL_SECONDS).until(
+        lambda: containers.on_hosts(engine, stack, image, argv, VOLUMES_SECONDS),
+        lambda by_node: all(outcome.code != host_job.IN_USE for outcome in by_node.values()),
+    )
     remove_command = f"docker volume ls -q --filter label={STACK_LABEL}={stack} | xargs -r docker volume rm"
     all_removed = True
     for node in engine.nodes():

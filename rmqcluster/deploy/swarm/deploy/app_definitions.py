@@ -9,7 +9,7 @@ import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 
-from rmqcluster.base.commands import BUILD, BUILD_UP, UP, Command
+from rmqcluster.base.commands import UP, Command
 from rmqcluster.base.config import files
 from rmqcluster.base.process import programs
 from rmqcluster.base.process.programs import Completed
@@ -41,32 +41,11 @@ _CONFINED = (
     "--user=65534",
     "--cap-drop=ALL",
 )
-# Each probe script below exits with its own code if the image's rmqcluster is too old for a feature.
-_NO_FUNCTION_TASKS = 3
-_NO_ENV_FILE = 4
-_PROBE_ENV_FILE = f"""
-import importlib.util, sys
-sys.exit(0 if importlib.util.find_spec("rmqcluster.config.app_env") else {_NO_ENV_FILE})
-"""
-_NO_PROJECTS = 5
-_PROBE_PROJECTS = f"""
-import importlib.util, sys
-sys.exit(0 if importlib.util.find_spec("rmqcluster.tasks.deploys") else {_NO_PROJECTS})
-"""
-_PROBE = f"""
-import sys, rmqcluster
-try:
-    import cronsim, psycopg, psycopg_pool
-    from rmqcluster.tasks.definition import FUNCTION
-except ImportError:
-    sys.exit({_NO_FUNCTION_TASKS})
-"""
+# Rolling update from 0.18.2: the schedulers' image may be of that release, which has no request for this.
 _VALIDATE = """
 import sys
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks import definition
-if not hasattr(definition, "FUNCTION"):
-    sys.exit("the schedulers' image has an rmqcluster without function tasks. Type:  " + sys.argv[1])
 try:
     definition.read(sys.stdin.read())
 except ConfigurationError as error:
@@ -105,13 +84,6 @@ def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> 
     # engine may not see the files of this host.
     command = app_files.print_command(modules.replace(",", " ").split(), "-" if content else "")
     result = in_image(engine, image, command, files.as_text(content, str(env_file)))
-    if result.code and in_image(engine, image, ["python3", "-c", _PROBE]).code == _NO_FUNCTION_TASKS:
-        raise ConfigurationError(
-            f"the workers' image has an rmqcluster without function tasks. Type:  {BUILD}  (and build an image of "
-            f"your own in {IMAGE} again from that)"
-        )
-    if result.code and content and in_image(engine, image, ["python3", "-c", _PROBE_ENV_FILE]).code == _NO_ENV_FILE:
-        raise ConfigurationError(f"the workers' image has an rmqcluster without --env-file. Type:  {BUILD}")
     if result.code:
         raise ConfigurationError(
             f"{modules} cannot be loaded in the workers' image, and the stack is unchanged:\n"
@@ -119,7 +91,7 @@ def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> 
             "Is --from the directory that you import from, and does its requirements.txt or pyproject.toml name every "
             "package? During this check a module has the variables of --env-file, but no task secret and no network"
         )
-    validation = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE, str(BUILD)], result.out)
+    validation = in_image(engine, scheduler_image, ["python3", "-c", _VALIDATE], result.out)
     if validation.code:
         lines = quoted(masker.clean(validation.err), SHOWN_LINES)
         raise ConfigurationError(f"the tasks of {modules} were refused, and the stack is unchanged:\n{lines}")
@@ -129,21 +101,15 @@ def read(engine: Engine, project: Project, image: str, scheduler_image: str) -> 
 def apply(inside: Inside, project: Project, text: str, say: Say) -> None:
     """Apply the task definitions in `text` through a scheduler, retrying for up to APPLY_SECONDS.
 
-    This also stops the schedules that the application has removed, or warns if the schedulers' image is too old for
-    that. Raises CommandFailed.
+    This also stops the schedules that the application has removed. Raises CommandFailed.
     """
     source = project.directory / project.variables.get(APP_FROM, "")
     # The path is made relative, because each manager may keep the stack's files in another place.
     name = project_name(source, f"{project.stack}:{os.path.relpath(source, project.directory)}")
 
     def try_to_apply() -> str:
-        exec_args = ["exec", "-i", inside.container(SCHEDULER)]
-        command = [*exec_args, "rmqcluster", "task", "definitions", "apply", "--yes", "-"]
-        probe = [*exec_args, "python3", "-c", _PROBE_PROJECTS]
-        result = _docker(inside.engine, [*command, f"--project={name}"], text)
-        if result.code and _docker(inside.engine, probe, "").code == _NO_PROJECTS:
-            say(f"warning: the schedulers' image is too old to stop the schedules that were removed. Type:  {BUILD_UP}")
-            result = _docker(inside.engine, command, text)
+        command = ["rmqcluster", "task", "definitions", "apply", "--yes", "-", f"--project={name}"]
+        result = _docker(inside.engine, ["exec", "-i", inside.container(SCHEDULER), *command], text)
         if result.code:
             raise CommandFailed((result.err or result.out).strip() or f"it exited with {result.code}")
         return result.out.strip()

@@ -16,7 +16,10 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
 from rmqcluster.cluster.status.format import aligned, duration
+from rmqcluster.deploy import remote
+from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.deploy.inside import SCHEDULER, Inside
+from rmqcluster.deploy.swarm.draining_tasks import DrainingTasksRequest
 from rmqcluster.deploy.swarm.engine import containers, specs
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import ROLE_LABEL, WORKER_ROLE, EngineUnavailable, Service, SwarmTask
@@ -115,7 +118,7 @@ def await_drained(inside: Inside, say: Say, monotonic: Callable[[], float] = tim
 def waiting_lines(workers: Sequence[SwarmTask], tasks: Sequence[dict[str, Any]] | None, now: datetime) -> list[str]:
     """Return the lines that say how long the workers may still drain, and which tasks they run.
 
-    `tasks` is the output of the module `draining_tasks`, or None if that is unknown.
+    `tasks` is the result of `draining_tasks.find`, or None if that is unknown.
     """
     seconds_left = max(_drain_left(worker, now) for worker in workers)
     subject = "an old worker" if len(workers) == 1 else f"{len(workers)} old workers"
@@ -145,7 +148,7 @@ def cut_short(engine: Engine, stack: str, say: Say) -> None:
     say(f"stopping the tasks that still run; those that may run again do so after {UP}")
     for node in sorted({task.node_id for task in remaining}):
         on_node = [task for task in remaining if task.node_id == node]
-        argv = ["python3", "-m", "rmqcluster.swarm.end_drain", *(task.container for task in on_node)]
+        argv = host_job.command(host_job.end_drain, *(task.container for task in on_node))
         outcome = containers.on_hosts(engine, stack, on_node[0].image, argv, END_SECONDS, [node]).get(node)
         if outcome is None or outcome.code != 0:
             host = next((candidate.name for candidate in engine.nodes() if candidate.id == node), node)
@@ -168,7 +171,7 @@ def _drain_left(worker: SwarmTask, now: datetime) -> float:
 
 def _tasks(inside: Inside) -> list[dict[str, Any]] | None:
     """Ask a scheduler for the tasks that run on draining workers. Return None if no scheduler can tell."""
-    with suppress(EngineUnavailable, ValueError):
-        tasks = parse_json(inside.run(SCHEDULER, ["python3", "-m", "rmqcluster.swarm.draining_tasks"]).out)
-        return tasks if isinstance(tasks, list) else None
+    with suppress(EngineUnavailable, ValueError, KeyError, TypeError):
+        answer = inside.run(SCHEDULER, ["python3", *remote.job_arguments(DrainingTasksRequest())])
+        return list(parse_json(answer.out)["tasks"])
     return None

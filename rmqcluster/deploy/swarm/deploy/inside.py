@@ -26,7 +26,7 @@ SCHEDULER = "scheduler"
 # These scripts read the passwords from the container's secrets, so that none appears in a command line.
 _REDIS_CLI = (
     "user=admin; file=/run/secrets/redis_admin_pass; "
-    '[ -e "$file" ] || { user=default; file=/run/secrets/redis_pass; }; '  # older releases deployed no admin user
+    '[ -e "$file" ] || { user=default; file=/run/secrets/redis_pass; }; '  # an old stack file has no admin user
     f'[ ! -e /run/secrets/tls_redis_cert ] || set -- --tls --cacert {TLS_CA_FILE} -p {REDIS_PORTS.tls} "$@"; '
     'REDISCLI_AUTH="$(cat "$file")" exec redis-cli -h redis --user "$user" "$@"'
 )

@@ -184,7 +184,7 @@ class SwarmMoves:
         mount = MemberData(service).mounts[0]
         if mount["Type"] != "volume":
             return None
-        argv = host_job.command(host_job.compare_volume.__name__, mount["Source"], _PLAIN_VOLUME)
+        argv = host_job.command(host_job.compare_volume, mount["Source"], _PLAIN_VOLUME)
         image = self._prepared.stack["services"][service.name]["image"]
         outcomes = containers.on_hosts(self._engine, self._stack, image, argv, containers.START_SECONDS, [node.id])
         return outcomes[node.id].code if node.id in outcomes else None

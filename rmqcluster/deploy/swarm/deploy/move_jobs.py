@@ -1,9 +1,9 @@
-"""Runs the program of a move between hosts as a Swarm job, with a member's volume and as its user."""
+"""Handles a request of a move between hosts in a Swarm job, with a member's volume and as its user."""
 
 import secrets
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -11,7 +11,8 @@ import docker
 
 from rmqcluster.base.config import table
 from rmqcluster.base.retry import Retry
-from rmqcluster.deploy.relocation.transfer import MoveProgress, python_arguments
+from rmqcluster.deploy import remote
+from rmqcluster.deploy.relocation.transfer import MoveProgress, MoveRequest
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import Node, Service
@@ -89,7 +90,7 @@ class JobEnd:
         return self.node.name
 
     @contextmanager
-    def running(self, arguments: Sequence[str], key: bytes) -> Iterator[Callable[[], MoveProgress]]:
+    def running(self, request: MoveRequest, key: bytes) -> Iterator[Callable[[], MoveProgress]]:
         container = {
             "Image": self.image,
             "Command": ["python3"],
@@ -104,10 +105,10 @@ class JobEnd:
                 secret_id = self.engine.secrets(self.stack)[secret]
                 cleanup.callback(self.engine.remove_secrets, [secret_id])
                 container["Secrets"] = [docker.types.SecretReference(secret_id, secret)]
-                arguments = [*arguments, containers.mounted(secret)]
+                request = replace(request, key_file=containers.mounted(secret))
                 network = self.data.service.spec["TaskTemplate"]["Networks"][0]["Target"]
                 networks = [{"Target": network, "Aliases": [self.alias]}]
-            container["Args"] = python_arguments(self.data.identity, arguments)
+            container["Args"] = remote.job_arguments(replace(request, identity=self.data.identity))
             job = cleanup.enter_context(containers.move_job(self.engine, self.stack, self.node.id, container, networks))
             yield lambda: self._progress(job)
 

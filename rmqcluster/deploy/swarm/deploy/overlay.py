@@ -51,8 +51,7 @@ PATIENTLY = Waiting()
 def examine(inside: Inside, waiting: Waiting = PATIENTLY) -> Overlay | None:
     """Return the state of the overlay, or None if the stack runs on one host or the state is unknown.
 
-    It is unknown if Swarm or a host does not answer, a container is replaced meanwhile, the time is up, or the members
-    run an earlier release.
+    It is unknown if Swarm or a host does not answer, a container is replaced meanwhile, or the time is up.
     """
     engine = inside.engine
     with suppress(EngineUnavailable):

@@ -167,7 +167,7 @@ class SwarmPlatform:
         count = 1 if count is None else count  # the file gives no number, as for a global service
         # `survey` normally only reads. With this option, it also writes the number to Redis.
         answer = self.invoke(("survey", f"--schedulers={count}"), RUN_SECONDS)
-        if answer.code not in (ExitCode.OK, ExitCode.USAGE):  # an earlier release does not know the option
+        if answer.code != ExitCode.OK:
             self._say(f"the members could not be told whether to expect schedulers. Once Redis answers, type:  {UP}")
 
     def define(self, arguments: Sequence[str], say: Say) -> Completed:

@@ -213,7 +213,7 @@ def reset_postgres_password(engine: Engine, prepared: Prepared) -> None:
         raise CommandFailed(f"PostgreSQL does not run. See:  {Command('logs postgres')}  Then type:  {RECLAIM}")
     image = prepared.stack["services"][MEMBERS[0]]["image"]
     exec_args = (task.container, "sh", "-c", _SET_PASSWORD)
-    argv = host_job.command(host_job.run_in_container.__name__, *exec_args)
+    argv = host_job.command(host_job.run_in_container, *exec_args)
     result = containers.on_hosts(engine, stack, image, argv, containers.START_SECONDS, [task.node_id]).get(task.node_id)
     if result is None or result.code != 0:
         raise CommandFailed(

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from itertools import permutations
 
 from rmqcluster.base.commands import DOWN_UP, UP, Command
-from rmqcluster.deploy.swarm import volumes
+from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.compose.stack_label import NOT_SET, ServiceChange
 from rmqcluster.deploy.swarm.deploy import reclaim, rotation
@@ -223,7 +223,7 @@ def _external_volumes(
         declared = {key: (stack.get("volumes") or {}).get(key) or {} for key in keys}
         external = (entry.get("name") or key for key, entry in declared.items() if entry.get("external"))
         for volume in external:
-            argv = ["python3", "-m", volumes.MODULE, volumes.IS_FREE, volume]
+            argv = host_job.command(host_job.check_unused, volume)
             for node in (host for host in engine.nodes() if host.is_ready and preflight.fulfils(host, constraints)):
                 outcomes = containers.on_hosts(engine, stack_name, service["image"], argv, ANSWER_SECONDS, [node.id])
                 outcome = outcomes.get(node.id)

@@ -9,14 +9,15 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 
-from rmqcluster.base.commands import BUILD, DOWN, UP
+from rmqcluster.base.commands import BUILD
 from rmqcluster.base.config import table
 from rmqcluster.base.config.container_setup import is_rendered_member
 from rmqcluster.base.config.files import read_bytes
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.timed_http import connect
+from rmqcluster.deploy import releases
 from rmqcluster.deploy.rollout.files import permitted_features
-from rmqcluster.deploy.swarm.compose import by_hand, stack_file, stack_label
+from rmqcluster.deploy.swarm.compose import by_hand, stack_file
 from rmqcluster.deploy.swarm.deploy import tls
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
@@ -105,14 +106,8 @@ def prepare(project: Project, engine: Engine) -> Prepared:
     """Check all prerequisites, and return the stack that is to be deployed.
 
     Nothing is deployed, but certificates that are due are issued. Raises ConfigurationError as `check` does, and also
-    if the members are of a release that is too old to be replaced one by one.
+    if the members' image has an rmqcluster that is too old.
     """
-    if any(map(_signs_nothing, engine.services(project.stack).values())):
-        raise ConfigurationError(
-            f"the members of stack {project.stack} run an older rmqcluster that does not sign what it writes to Redis. "
-            f"Old and new ones do not trust each other, so they cannot be replaced one by one. Run `{DOWN}`, then "
-            f"`{UP}`: the volumes stay, with all messages, and the cluster is unavailable for about a minute"
-        )
     chosen, missing = images.of_project(project, engine.image)
     original = project
     project = project.having({image.variable: image.reference for image in chosen})
@@ -125,14 +120,12 @@ def prepare(project: Project, engine: Engine) -> Prepared:
         project = project.having({NOFILE: str(min(NOFILE_WANTED, limit))})
         stack = project.render()
     facts = image_facts.inspect(engine, stack["services"][MEMBERS[0]]["image"]) or ImageFacts()
+    if releases.is_too_old(facts.release):
+        raise ConfigurationError(
+            f"the members' image has rmqcluster {facts.release}, which is too old to deploy. Type:  {BUILD}"
+        )
     labels = image_facts.service_labels(engine, project.render(len(MEMBERS)))
     return Prepared(original, project, tuple(chosen), stack, facts.rabbitmq_version, labels, facts)
-
-
-def _signs_nothing(service: Service) -> bool:
-    """Tell whether the service is a member from a release that did not yet sign its records in Redis."""
-    label = service.labels.get(stack_file.RENDERED_LABEL)
-    return service.labels.get(ROLE_LABEL) == BROKER_ROLE and stack_label.signs_nothing(label)
 
 
 def check(project: Project, engine: Engine, missing_images: Sequence[str] = ()) -> stack_file.Stack:

@@ -12,7 +12,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
-from rmqcluster.base.commands import BUILD
 from rmqcluster.base.config import table
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.conf.validation import static_problems
@@ -21,7 +20,6 @@ from rmqcluster.deploy.swarm.engine import containers, specs
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
 from rmqcluster.deploy.swarm.project.settings import UNREAD_URLS
 from rmqcluster.deploy.swarm.project.wanted import Project, brokers
-from rmqcluster.errors import ExitCode
 
 SECONDS = 180.0
 STAND_IN = b"stands-in-for-a-secret-while-validating"
@@ -29,7 +27,6 @@ STAND_IN = b"stands-in-for-a-secret-while-validating"
 PLACES = {"configs": PurePosixPath("/"), "secrets": PurePosixPath("/run/secrets")}
 # Every member has these mounts. Any other is the operator's, and may hold files that the check cannot see.
 OWN_MOUNTS = ("/var/lib/rabbitmq", "/tmp")  # noqa: S108 - compared, not used
-OLD_IMAGE = "the image has an older rmqcluster, so RabbitMQ's own parser has not read the configuration"
 
 
 class Validated(NamedTuple):
@@ -70,19 +67,16 @@ def _of_member(engine: Engine, stack: Stack, name: str, directory: Path) -> Vali
     service = stack["services"][name]
     files = dict(_files(engine, stack, service, directory))
     code, out, err = _run(engine, service, name, files)
-    if code == ExitCode.USAGE:
-        return Validated(warnings=(f"{OLD_IMAGE}: {BUILD}",))
     try:
         answer = parse_json(out)
         problems = list(answer["problems"])
         warnings = list(answer["warnings"])
+        plugin_problems = list(answer["of_plugins"])
     except (ValueError, KeyError, TypeError):
         return Validated((f"the image of {name} could not check the configuration (exit {code}): {err[-500:]}",))
     # Files that only the member's own host has cannot be judged from here.
     mounts = [mount["target"] for mount in service.get("volumes") or () if mount["target"] not in OWN_MOUNTS]
     unseen_paths = [*(path for path, content in files.items() if content is None), *mounts]
-    # Older images do not say which problems are about plugins, so guess it from the text.
-    plugin_problems = answer.get("of_plugins", [line for line in problems if "plugin" in line])
     doubtful = [
         line for line in problems if any(path in line for path in unseen_paths) or (mounts and line in plugin_problems)
     ]

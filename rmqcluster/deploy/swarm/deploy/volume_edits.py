@@ -38,7 +38,7 @@ def check(engine: Engine, prepared: Prepared, services: Mapping[str, Service]) -
     warnings = []
     image = prepared.stack["services"][MEMBERS[0]]["image"]
     for name, declaration, node in _customised(engine, prepared, services):
-        argv = host_job.command(host_job.compare_volume.__name__, name, json.dumps(_as_volume(declaration)))
+        argv = host_job.command(host_job.compare_volume, name, json.dumps(_as_volume(declaration)))
         outcomes = containers.on_hosts(engine, prepared.project.stack, image, argv, containers.START_SECONDS, [node.id])
         outcome = outcomes.get(node.id)
         inspect = f"docker volume inspect {shell_word(name)}"

@@ -247,7 +247,7 @@ def on_hosts(
     node's own engine. Returns the outcome by node id. A host that is not ready, or whose task has not ended within
     `seconds`, is missing from the result.
     """
-    guarded_argv = host_job.command(host_job.beside_own_engine.__name__, *argv)
+    guarded_argv = host_job.command(host_job.beside_own_engine, *argv)
 
     def run_with_socket(socket: str, nodes: set[str], constraints: Sequence[str]) -> dict[str, SwarmTask]:
         """Run the job with the hosts' socket at this path, and return the tasks that ended, by node id."""

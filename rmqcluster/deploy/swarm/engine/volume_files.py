@@ -34,7 +34,7 @@ def read(engine: Engine, stack: str, image: str, node: Node, volume: str, files:
     pad = secrets.token_bytes(BYTES_MAX)
     pad_secret = f"{stack}_pad-{secrets.token_hex(4)}"
     paths = [f"/volume/{file}" for file in files]
-    argv = host_job.command(host_job.print_encrypted.__name__, containers.mounted(pad_secret), *paths)
+    argv = host_job.command(host_job.print_encrypted, containers.mounted(pad_secret), *paths)
     engine.make_secret(stack, pad_secret, pad.hex())
     secret_id = engine.secrets(stack)[pad_secret]
     try:
@@ -56,7 +56,7 @@ def _exists(engine: Engine, stack: str, image: str, node: Node, volume: str) -> 
         except Missing:
             return False
         return True
-    argv = host_job.command(host_job.find_volume.__name__, volume)
+    argv = host_job.command(host_job.find_volume, volume)
     outcome = containers.on_hosts(engine, stack, image, argv, containers.START_SECONDS, [node.id]).get(node.id)
     if outcome is None or outcome.code not in (0, host_job.NO_VOLUME):
         raise EngineUnavailable(outcome.err if outcome else "no answer")

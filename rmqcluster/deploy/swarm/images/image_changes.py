@@ -37,6 +37,7 @@ class ImageFacts:
     volumes: tuple[str, ...] = ()
     name: str | None = None  # its readable name; for the members' image, the name of its base image
     base_was_named: bool | None = None  # whether RABBITMQ_BASE named its base when `build` built it
+    release: str | None = None  # of the rmqcluster in it
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ Where a function takes both `name` and `stack`, they are the stack's name and it
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, fields, replace
 from pathlib import PurePosixPath
 from typing import Any
@@ -17,11 +18,21 @@ from docker.errors import APIError
 from docker.types import Mount
 
 from rmqcluster.base.strict_json import parse_json
+from rmqcluster.deploy.releases import Releases
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.compose.stack_file import Stack
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
-from rmqcluster.deploy.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, Missing, Service
+from rmqcluster.deploy.swarm.facts import (
+    BROKER_ROLE,
+    MEMBERS,
+    POSTGRES_ROLE,
+    REDIS_ROLE,
+    EngineUnavailable,
+    Missing,
+    Service,
+    SwarmTask,
+)
 from rmqcluster.deploy.swarm.images import image_changes
 from rmqcluster.deploy.swarm.images.image_changes import VARIABLES, ImageChange, VolumeFacts
 from rmqcluster.deploy.swarm.images.image_changes import ImageFacts as ImageFacts
@@ -35,12 +46,14 @@ BASE_LABEL = "rmqcluster.base"  # set by the Dockerfile
 NAMED_LABEL = "rmqcluster.base-was-named"  # set by the Dockerfile
 # Where each role mounts the volume with its data.
 DATA = {BROKER_ROLE: "/var/lib/rabbitmq", REDIS_ROLE: "/data", POSTGRES_ROLE: image_changes.POSTGRES_HOME}
+_PRINT_RELEASE = "import rmqcluster; print(rmqcluster.__version__)"  # works in the image of any release
 # The following scripts are run by `_probe`, and print lines of the form name=value.
-_IN_IMAGE = """
+_IN_IMAGE = f"""
 echo "uid=$(id -u rabbitmq || id -u postgres || id -u redis)"
 echo "postgres=$(postgres --version | cut -d ' ' -f 3 | grep -o '^[0-9]*')"
 echo "rabbitmq=$(python3 -c 'import os; from rmqcluster.broker.version import find_scripts
 print(find_scripts(os.environ).version or "")')"
+echo "release=$(python3 -c '{_PRINT_RELEASE}')"
 """
 # What an interrupted first start leaves behind is not a database. image/postgres-start.sh skips the same
 # directories.
@@ -88,6 +101,7 @@ def inspect(engine: Engine, reference: str) -> ImageFacts | None:
         if probe_output.get("rabbitmq")
         else next(iter(details.get("RepoTags") or ()), None),
         base_was_named={"yes": True, "no": False}.get(image_labels.get(NAMED_LABEL, "")),
+        release=probe_output.get("release") or None,
     )
 
 
@@ -122,6 +136,32 @@ def deployed(engine: Engine, stack: str, service: Service) -> ImageFacts | None:
     with docker_errors():
         image = str(engine.api.inspect_container(container)["Image"])
     return inspect(engine, image)
+
+
+def running_releases(engine: Engine, stack: str) -> Releases:
+    """Return the release of rmqcluster in each member's running container. Raises EngineUnavailable."""
+    members = [service for name, service in sorted(engine.services(stack).items()) if name in MEMBERS]
+    running = [(member, task) for member in members for task in engine.tasks(member.id) if task.state == "running"]
+    own_node = engine.my_node()
+    by_image: dict[str, str | None] = {}
+    for member, task in sorted(running, key=lambda pair: pair[1].node_id != own_node):  # this host answers fastest
+        by_image[task.image] = by_image.get(task.image) or _release_of(engine, stack, member, task)
+    return {member.name: by_image[task.image] for member, task in running}
+
+
+def _release_of(engine: Engine, stack: str, service: Service, task: SwarmTask) -> str | None:
+    """Return the release in a task's image: from its service's label, or else by asking on this host or on its own."""
+    recorded = _facts_in_label(service) if task.image == service.image else None
+    if recorded and recorded.release:
+        return recorded.release
+    argv = ["python3", "-c", _PRINT_RELEASE]
+    with suppress(EngineUnavailable):
+        if task.node_id == engine.my_node():
+            return containers.run(engine, task.container, argv).out.strip() or None
+        # A tag may name another image by now, and a host that is down would only be waited for.
+        if "sha256:" in task.image and any(node.id == task.node_id and node.is_ready for node in engine.nodes()):
+            return containers.last_line_of_job(engine, stack, task.image, argv, task.node_id, {}) or None
+    return None
 
 
 def member_volume(name: str, stack: Stack, member: str) -> str | None:

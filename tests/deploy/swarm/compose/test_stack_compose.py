@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from rmqcluster.deploy.swarm.compose import compose_yaml, stack_file, stack_label
+from rmqcluster.deploy.swarm.compose import compose_yaml, stack_file
 from rmqcluster.deploy.swarm.project import settings
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.wanted import Project
@@ -193,7 +193,6 @@ def test_what_an_earlier_release_deployed_lacks_only_the_volume_locks_and_the_gr
     for name, old in labels.items():
         keys = [change.key for change in stack_file.differences(stack_file.described(stack, name), old)]
         assert keys == expected.get(name, []), name
-    assert not stack_label.signs_nothing(labels["rabbitmq1"])
     assert stack["services"]["postgres"]["healthcheck"]["test"][-4:] == ["-U", "scheduler", "-d", "schedulerdb"]
     larger = stack_file.described(mine.having({"RMQCLUSTER_SIZE": "5"}).render(), "rabbitmq1")
     assert ("environment.RMQCLUSTER_SIZE", "3", "5") in stack_file.differences(larger, labels["rabbitmq1"])
@@ -290,7 +289,6 @@ def test_without_redis_and_postgres_in_the_file(place):
 
     settings.check(mine, stack)
     assert (list(stack["services"]), mine.without_secrets()) == (["rabbitmq1", "rabbitmq2", "rabbitmq3"], [])
-    assert not stack_label.signs_nothing(label(stack, "rabbitmq1"))
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 12))])

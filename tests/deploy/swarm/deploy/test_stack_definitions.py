@@ -76,7 +76,7 @@ def test_members_that_restart_anyway_get_the_file_first(cluster):
     assert sum("definitions" in name for name in cluster.user.swarm.stored) == 1
 
 
-def test_members_of_an_earlier_release_are_restarted(cluster):
+def test_members_that_cannot_take_definitions_are_restarted(cluster):
     cluster.user.swarm.takes_definitions = False
     cluster.edit()
     assert cluster.user.up() == ROLLED

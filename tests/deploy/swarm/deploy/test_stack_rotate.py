@@ -152,7 +152,6 @@ def test_a_refused_rotation_leaves_the_certificates(stack, run):
 @pytest.mark.parametrize(
     ("code", "words", "is_retried"),
     [
-        (1, "rabbit@rabbitmq2 does not run under this release, so it cannot follow a change of the cookie.", False),
         (78, "RABBITMQ_ERLANG_COOKIE: required", False),
         (1, "rabbit@rabbitmq2 did not take the new cookie", True),
         (75, "rabbit@rabbitmq2 cannot be reached", True),

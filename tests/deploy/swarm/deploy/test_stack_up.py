@@ -237,3 +237,12 @@ def test_a_full_queue_fails_only_the_change_that_may_have_caused_it(running, run
 
     ended, out, _ = run(*words)
     assert (ended, "FULL: /fog orders" in out) == (code, True)
+
+
+@pytest.mark.parametrize(("release", "code"), [("0.17.0", 78), ("0.18.2", 0), (None, 0)])
+def test_an_image_that_is_too_old_is_not_deployed(swarm, run, monkeypatch, release, code):
+    monkeypatch.setattr(image_facts, "inspect", lambda *_: image_facts.ImageFacts("4.2.5", release=release))
+
+    found, _, err = run("up")
+
+    assert (found, "too old to deploy" in err, not swarm.changes) == (code, bool(code), bool(code))

@@ -17,9 +17,8 @@ MOUNT = {"volumes": [{"target": "/opt/more"}]}
         (MOUNT, {"problems": [CURABLE, CERTAIN], "of_plugins": [CURABLE]}, (CERTAIN,)),
         (MOUNT, {"problems": ["xyzzy", "frobnicate"], "of_plugins": ["xyzzy"]}, ("frobnicate",)),
         ({}, {"problems": [CURABLE], "of_plugins": [CURABLE]}, (CURABLE,)),
-        (MOUNT, {"problems": ["there is no plugin x", "line 2: wrong"]}, ("line 2: wrong",)),
     ],
-    ids=["by the code", "whatever the words", "no mounts", "an earlier image"],
+    ids=["by the code", "whatever the words", "no mounts"],
 )
 def test_a_mount_may_bring_a_plugin(monkeypatch, tmp_path, service, answer, problems):
     monkeypatch.setattr(validation, "_run", lambda *_: (78, json.dumps({"warnings": [], **answer}), ""))

@@ -39,7 +39,7 @@ def wait(looks, answer, monkeypatch, step=1):
 
 def test_it_waits_longer_than_a_rollout_would_and_says_for_what(monkeypatch):
     looks = [*[[OLD]] * 10, EngineUnavailable("electing"), *[[OLD]] * 10, []]
-    said = wait(looks, Completed(0, json.dumps([RUNNING]).encode()), monkeypatch, step=20)
+    said = wait(looks, Completed(0, json.dumps({"tasks": [RUNNING]}).encode()), monkeypatch, step=20)
 
     assert looks == [[]]
     assert "resize  0a1b  worker-small.manager1  has run 1m15s" in said
@@ -48,7 +48,7 @@ def test_it_waits_longer_than_a_rollout_would_and_says_for_what(monkeypatch):
 
 
 def test_an_old_scheduler_does_not_end_the_wait(monkeypatch):
-    said = wait([*[[OLD]] * 10, []], Completed(1, b"", b"No module named draining_tasks"), monkeypatch)
+    said = wait([*[[OLD]] * 10, []], Completed(0, b"=\0\0\0\2{}"), monkeypatch)
 
     assert said.count("which tasks is unknown") == 1
 
@@ -60,7 +60,7 @@ def test_nothing_else_is_waited_for(monkeypatch, changes):
 
 def test_the_wait_has_a_deadline(monkeypatch):
     with pytest.raises(CommandFailed, match="still runs after 1h01m"):
-        wait([[OLD]], Completed(0, b"[]", b""), monkeypatch, step=200)
+        wait([[OLD]], Completed(0, b'{"tasks": []}', b""), monkeypatch, step=200)
 
 
 @pytest.mark.parametrize(("minute", "words"), [(1, "may run 8m45s more"), (58, "may run 2m00s more")])
@@ -83,7 +83,7 @@ def test_down_ends_a_drain_before_it_stops_the_brokers(server, run, monkeypatch)
     }
 
     def on_hosts(engine, stack, image, argv, seconds, only):
-        server.changes.append((image, argv[2:], only))
+        server.changes.append((image, argv[4:], only))
         tasks.clear()
         return {}
 
@@ -96,6 +96,6 @@ def test_down_ends_a_drain_before_it_stops_the_brokers(server, run, monkeypatch)
     assert "(no answer). Type there:  docker kill --signal TERM container of t1" in out
     assert server.changes == [
         "DELETE /services/id-w",
-        ("app", ["rmqcluster.swarm.end_drain", "container of t1"], ["n1"]),
+        ("app", ["end_drain", "container of t1"], ["n1"]),
         "DELETE /services/id-rabbitmq1",
     ]

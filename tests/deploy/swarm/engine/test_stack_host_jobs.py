@@ -59,7 +59,7 @@ def test_a_jobs_log_shows_a_file_only_to_who_has_the_pad(tmp_path):
     (tmp_path / "pad").write_text(pad.hex())
     (tmp_path / "cookie").write_text("the-cookie")
 
-    argv = [sys.executable, "-S", *host_job.command("print_encrypted", "pad", "cookie", "missing")[1:]]
+    argv = [sys.executable, "-S", *host_job.command(host_job.print_encrypted, "pad", "cookie", "missing")[1:]]
 
     logged = bytes.fromhex(subprocess.check_output(argv, cwd=tmp_path, text=True, timeout=PATIENCE_SECONDS))
     assert b"the-cookie" not in logged

@@ -1,13 +1,11 @@
 """What goes into the image of `app`, and what the command refuses. tests/swarm builds and runs one."""
 
-import sys
 import tomllib
 from pathlib import Path
 
 import pytest
 
-from rmqcluster.base.process import programs
-from rmqcluster.deploy.swarm.deploy import app_definitions, up
+from rmqcluster.deploy.swarm.deploy import up
 from rmqcluster.deploy.swarm.images import app_context
 from rmqcluster.deploy.swarm.project.wanted import Project
 from tests.deploy.swarm.stack_places import GIVEN, add, made
@@ -24,7 +22,6 @@ case "$*" in
   *--entrypoint=tar*) tar -c -f - -C "$here/opt" project ;;
   build*) cp -rp "$last" "$here/context"; test ! -e "$here/build-fails" ;;
   *alpine-release) test -e "$here/is-alpine" ;;
-  *"import cronsim"*) test ! -e "$here/without-tasks" || exit 3 ;;
   *" print "*) cat >"$here/input"; cat "$here/out"; cat "$here/err" >&2; test ! -s "$here/err" ;;
 esac
 """
@@ -122,27 +119,14 @@ def calls(tools):
     return [line.split()[0] for line in (tools / "calls").read_text().splitlines()]
 
 
-@pytest.mark.parametrize(
-    ("image", "words"),
-    [("with-tasks", "  | ModuleNotFoundError: No module named 'PIL'"), ("without-tasks", "without function tasks")],
-)
-def test_code_that_does_not_import_gets_no_name(tools, run, image, words):
-    write(tools, {image: "", "err": "ModuleNotFoundError: No module named 'PIL'"})
+def test_code_that_does_not_import_gets_no_name(tools, run):
+    write(tools, {"err": "ModuleNotFoundError: No module named 'PIL'"})
     before = Path(".env").read_text()
     code, _, err = run("app", "jobs", "--from", "../shop")
 
-    assert (code, calls(tools), Path(".env").read_text()) == (78, ["build", "run", "run"], before)
-    assert words in err
+    assert (code, calls(tools), Path(".env").read_text()) == (78, ["build", "run"], before)
+    assert "  | ModuleNotFoundError: No module named 'PIL'" in err
     assert (tools / "context/code/jobs.py").stat().st_mode & 0o777 == 0o644
-
-
-@pytest.mark.parametrize(
-    ("absent", "code"), [("nothing", 0), ("psycopg", 3), ("rmqcluster.tasks.definition", 3), ("rmqcluster", 1)]
-)
-def test_an_image_says_by_an_exit_code_that_it_lacks_function_tasks(absent, code):
-    script = f"import sys; sys.modules[{absent!r}] = None\n{app_definitions._PROBE}"
-
-    assert programs.run([sys.executable, "-c", script], 60, cwd=TOP).code == code
 
 
 def test_the_image_gets_nothing_private(tools, run):

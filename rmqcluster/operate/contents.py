@@ -1,28 +1,13 @@
-"""Prints a stack's queues and the permissions of its users, as the administrator sees them.
+"""Lists a cluster's queues and the permissions of its users, as the administrator sees them."""
 
-It runs in a container of the stack. The command line of releases up to 0.10 starts it as `python3 -m
-rmqcluster.swarm.contents`.
-"""
-
-import sys
 from typing import Any
 
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.cluster.status.format import aligned
 from rmqcluster.cluster.status.queue_problems import ready_in_words
-from rmqcluster.deploy.swarm.purge import by_a_broker
 
 QUEUES = ("QUEUE", "READY", "UNACKED", "LIMIT", "CONSUMERS", "REPLICAS")
 RIGHTS = ("USER", "VHOST", "CONFIGURE", "WRITE", "READ")
-
-
-def main() -> int:
-    return by_a_broker(_show, "queues and users are unknown")
-
-
-def _show(client: ManagementClient) -> int:
-    sys.stdout.write(f"\n{tables(client)}\n")
-    return 0
 
 
 def tables(client: ManagementClient) -> str:
@@ -46,7 +31,3 @@ def _queue(queue: dict[str, Any]) -> tuple[str, ...]:
     # A classic queue has neither list. The default, of length 1, stands for its single replica.
     replicas = f"{len(queue.get('online', '1'))} of {len(queue.get('members', '1'))}"
     return f"{queue['vhost']} {queue['name']}", *map(str, (ready, unacked, limit, consumers)), replicas
-
-
-if __name__ == "__main__":
-    sys.exit(main())
