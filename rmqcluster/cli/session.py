@@ -19,6 +19,7 @@ import click
 from rmqcluster.cli import forwarding, over_ssh
 from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_option, stack_option
 from rmqcluster.cli.terminal import say
+from rmqcluster.deploy.releases import refuse_old
 from rmqcluster.errors import BrokerUnavailable, ExitCode, NotRunning, StoreUnavailable
 from rmqcluster.operate.session import Session as Session
 from rmqcluster.operate.targets.base import ClusterTarget
@@ -31,6 +32,11 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound=Callable[..., Any])
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON instead of text.")
+# These commands only read or stop a cluster, or work on this host's files. So its members may be of any release.
+FOR_ANY_RELEASE = frozenset(
+    {"status", "health", "top", "queues", "history", "logs", "wait", "explain", "bundle", "monitor", "ui", "shell"}
+    | {"down", "clean", "kill", "init", "build", "render", "env", "haproxy"}
+)
 
 
 def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:
@@ -41,7 +47,7 @@ def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:
 
     def decorate(function: F) -> F:
         def with_target(*args: Any, **options: Any) -> Any:
-            target = current_target(endpoint)
+            target = _supported_target(endpoint)
             if isinstance(target, SshTarget):
                 over_ssh.refuse_unless_built()
             return _with_start_advice(target, lambda: function(target, *args, **options))
@@ -63,7 +69,7 @@ def command_options(
 
     def decorate(function: F) -> F:
         def with_session(*args: Any, **options: Any) -> Any:
-            target = current_target(endpoint)
+            target = _supported_target(endpoint)
             if isinstance(target, LocalTarget):
                 return _with_start_advice(target, lambda: function(target.session, *args, **options))
             if isinstance(target, SshTarget):
@@ -77,6 +83,14 @@ def command_options(
         return json_option(_choosing(with_session, function))
 
     return decorate
+
+
+def _supported_target(endpoint: Endpoint) -> ClusterTarget:
+    """Return the command's cluster. Raises OperationRefused if its members are too old for this command."""
+    target = current_target(endpoint)
+    if click.get_current_context().find_root().invoked_subcommand not in FOR_ANY_RELEASE:
+        refuse_old(target.running_releases(), target.hosting)
+    return target
 
 
 def _with_start_advice(target: ClusterTarget, command: Callable[[], Any]) -> Any:

@@ -1,6 +1,9 @@
-"""Rolling update from 0.18.2: the name by which that release runs `deploy.swarm.draining_tasks`."""
+"""Rolling update from 0.18.2: that release asks a scheduler with this program what its workers still run."""
 
-import runpy
+import json
+import sys
+
+from rmqcluster.deploy.swarm import draining_tasks
 
 if __name__ == "__main__":
-    runpy.run_module("rmqcluster.deploy.swarm.draining_tasks", run_name="__main__", alter_sys=True)
+    json.dump(draining_tasks.find(), sys.stdout)

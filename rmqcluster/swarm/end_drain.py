@@ -1,6 +1,8 @@
-"""Rolling update from 0.18.2: the name by which that release runs `deploy.swarm.end_drain`."""
+"""Rolling update from 0.18.2: that release ends the drain of workers with this program."""
 
-import runpy
+import sys
+
+from rmqcluster.deploy.swarm import host_job
 
 if __name__ == "__main__":
-    runpy.run_module("rmqcluster.deploy.swarm.end_drain", run_name="__main__", alter_sys=True)
+    sys.exit(host_job.end_drain(*sys.argv[1:]))

@@ -1,6 +1,13 @@
-"""Rolling update from 0.18.2: the name by which that release runs `deploy.swarm.volumes`."""
+"""Rolling update from 0.18.2: that release runs this program with `STACK`, or with `--is-free VOLUME`."""
 
-import runpy
+import sys
+
+from rmqcluster.base.retry import Retry
+from rmqcluster.deploy.swarm import host_job
+from rmqcluster.deploy.swarm.facts import STACK_LABEL
 
 if __name__ == "__main__":
-    runpy.run_module("rmqcluster.deploy.swarm.volumes", run_name="__main__", alter_sys=True)
+    if sys.argv[1] == "--is-free":
+        sys.exit(host_job.check_unused(sys.argv[2]))
+    label = f"{STACK_LABEL}={sys.argv[1]}"
+    sys.exit(Retry(60.0, 1.0).until(lambda: host_job.remove_volumes(label), lambda code: code != host_job.IN_USE))

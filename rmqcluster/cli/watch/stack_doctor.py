@@ -57,7 +57,7 @@ class ManagerChecks:
                 raise EngineUnavailable(f"{silence}, and no member runs on this host")
             self._options = [f"{SWARM_ERROR}={silence}"]
             return []
-        alternatives = service_options(inside, may_have_tasks(self._target))
+        options = service_options(inside, may_have_tasks(self._target))
         state = overlay.examine(inside, self._waiting)
         if state is not None and state.faults:
             notes = described(state, Here.shell)
@@ -66,7 +66,7 @@ class ManagerChecks:
             fix = Advice("to measure with more time, type: ", STATUS, written_for=Here.shell)
             problem = f"no result within {TOTAL_SECONDS:g} s: the probes of the overlay network took all the time"
             return [Finding("stack", Level.WRONG, problem, fix)]
-        self._options = next(iter(with_overlay(alternatives, state)), [])
+        self._options = with_overlay(options, state)
         return []
 
     def forward(self, words: Sequence[str | stack_commands.SentFile], account: str | None = None) -> int:
@@ -75,17 +75,12 @@ class ManagerChecks:
         # The start of a one-shot container is not counted: it is slow, but proves that this host is not cut off.
         seconds_left = max(MEMBER_SECONDS_MIN, self._waiting.seconds_left())
         container = inside.container(*MEMBERS)
-        ends_at = time.monotonic() + seconds_left
-        options = self._options
-        # An earlier release in the container does not know these options, and fails even with --help.
-        if options and inside.member("rmqcluster", "doctor", *options, "--help", seconds=seconds_left).code:
-            options = []
         if account and (sent := self._application(account)):
-            has_option = not inside.member("rmqcluster", "doctor", sent.prefix, "--help", seconds=seconds_left).code
-            words = [*words, sent] if has_option else words
-        variables = {SECONDS_VARIABLE: f"{max(MEMBER_SECONDS_MIN, ends_at - time.monotonic()):.0f}"}
+            words = [*words, sent]
+        words = [*words, *self._options]
+        variables = {SECONDS_VARIABLE: f"{seconds_left:.0f}"}
         terminal = has_terminal() and sys.stderr.isatty()
-        return stack_commands.run_in(inside, container, [*words, *options], terminal=terminal, variables=variables)
+        return stack_commands.run_in(inside, container, words, terminal=terminal, variables=variables)
 
     def _application(self, account: str) -> stack_commands.SentFile | None:
         """Return the applications' accounts in `.env` as an argument, if this is one of them.

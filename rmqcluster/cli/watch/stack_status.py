@@ -1,8 +1,7 @@
 """Reads `status`, `health` and `top` of a stack, and gives a result even if no container answers.
 
-Each reading runs the command in a container that it finds anew, so `--watch` survives the restart of any member. The
-container may have an earlier release, so options that it does not know are dropped. A *gap* is a note that warnings
-could not be checked. Importing this module needs Docker's SDK.
+Each reading runs the command in a container that it finds anew, so `--watch` survives the restart of any member. A
+*gap* is a note that warnings could not be checked. Importing this module needs Docker's SDK.
 """
 
 from collections.abc import Callable
@@ -10,7 +9,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TypeVar
 
-from rmqcluster.base.commands import BUILD_UP, PLAIN, UP, Advice, Here, from_member
+from rmqcluster.base.commands import PLAIN, UP, Advice, Here
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.cli.terminal import fitted
@@ -19,11 +18,11 @@ from rmqcluster.cluster.status.checks import CHECK_SWARM
 from rmqcluster.cluster.status.model import Status, Verdict
 from rmqcluster.cluster.status.text import status_text
 from rmqcluster.cluster.status.top import top_json
-from rmqcluster.cluster.status.warnings import gap_json, gap_line, warnings_json
+from rmqcluster.cluster.status.warnings import gap_json, gap_line
 from rmqcluster.deploy.swarm.deploy import changed_services, report
 from rmqcluster.deploy.swarm.deploy.health import health_report, member_options, unreachable_report
 from rmqcluster.deploy.swarm.facts import EngineUnavailable, Missing
-from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode
+from rmqcluster.errors import ConfigurationError, ExitCode
 from rmqcluster.operate.targets.stack import StackTarget
 
 T = TypeVar("T")
@@ -49,25 +48,23 @@ def status(target: StackTarget, fail_on_warning: bool = False) -> Reading:
         text = status_text(unknown, datetime.now(UTC).timestamp())
         if isinstance(error, Missing):
             return code, [fitted(text)]
-    return code, [fitted(_for_this_shell(target, text)), "", services(target)]
+    return code, [fitted(text), "", services(target)]
 
 
 def status_document(target: StackTarget, fail_on_warning: bool = False) -> tuple[int, object]:
     """Return the exit code and document of `status --json`. If no container answers, the verdict is UNKNOWN."""
     try:
-        code, document = _ask_for_status(_ask_for_json, _json_with_gap, target, fail_on_warning)
+        code, document = _ask_for_status(_ask_for_json, target, fail_on_warning)
     except EngineUnavailable as error:
         unknown = _unknown(target, error)
         return int(unknown.exit_code), unknown.as_json()
-    if isinstance(document, dict) and isinstance(document.get("do"), list):
-        document["do"] = [_for_this_shell(target, str(advice)) for advice in document["do"]]
     manual_changes = changed_services.read(target.inside.engine, target.stack)
     return manual_changes.exit_code(code, fail_on_warning), manual_changes.within(document)
 
 
 def _status_text(target: StackTarget, fail_on_warning: bool) -> tuple[int, str]:
     """Return the exit code and text of a member's `status`, with a warning about services that were changed by hand."""
-    code, text = _ask_for_status(_ask, _text_with_gap, target, fail_on_warning)
+    code, text = _ask_for_status(_ask, target, fail_on_warning)
     manual_changes = changed_services.read(target.inside.engine, target.stack)
     return manual_changes.exit_code(code, fail_on_warning), manual_changes.after(text)
 
@@ -92,10 +89,7 @@ def health(target: StackTarget) -> Reading:
 def health_document(target: StackTarget) -> tuple[int, object]:
     """Return the exit code and document of `health --json`. If no container answers, the verdict is UNKNOWN."""
     try:
-        for options in options_for_member(target)[:1]:
-            with suppress(NotUnderstood):
-                return _ask_for_json(target, "health", *options)
-        return _ask_for_json(target, "health")
+        return _ask_for_json(target, "health", *member_options(target.inside, may_have_tasks(target)))
     except EngineUnavailable as error:
         document: dict[str, object] = {
             "verdict": Verdict.UNKNOWN,
@@ -129,37 +123,16 @@ def top_document(target: StackTarget) -> tuple[int, object]:
         return int(ExitCode.UNREACHABLE), top_json(None, 0.0, PLAIN) | {"unchecked": [gap_json(_gap(error))]}
 
 
-def _ask_for_status(
-    ask: Callable[..., tuple[int, T]],
-    with_gap: Callable[[T, Unchecked], T],
-    target: StackTarget,
-    fail_on_warning: bool,
-) -> tuple[int, T]:
-    """Run `status` in a container through `ask`, with as many of the options as its release understands.
+def _ask_for_status(ask: Callable[..., tuple[int, T]], target: StackTarget, fail_on_warning: bool) -> tuple[int, T]:
+    """Run `status` in a container through `ask`, and tell it what Swarm knows of the services.
 
-    If it does not know `--fail-on-warning`, `with_gap` adds to the answer that warnings were not checked, and the exit
-    code is at least DEGRADED. `--stack` without a value makes earlier releases include PostgreSQL.
+    A stack that is too old for any other command still shows its status, without what its release cannot be told.
     """
-    for options in options_for_member(target):
-        # Releases before 0.13 lack these options. Then only the list of services shows what is stopped.
+    arguments = ["status", *["--fail-on-warning"] * fail_on_warning]
+    if options := member_options(target.inside, may_have_tasks(target)):
         with suppress(NotUnderstood):
-            return ask(target, "status", *options, *["--fail-on-warning"] * fail_on_warning, "--stack")
-    if not fail_on_warning:
-        return ask(target, "status", "--stack")
-    try:
-        return ask(target, "status", "--fail-on-warning", "--stack")
-    except NotUnderstood as error:
-        code, answer = ask(target, "status", "--stack")
-        return max(code, int(ExitCode.DEGRADED)), with_gap(answer, _gap(error))
-
-
-def options_for_member(target: StackTarget) -> list[list[str]]:
-    """Return the options that tell a member what Swarm knows of the services, or nothing if there is nothing to
-    tell.
-
-    The result lists alternatives, beginning with the form for the newest release.
-    """
-    return member_options(target.inside, may_have_tasks(target))
+            return ask(target, *arguments, *options)
+    return ask(target, *arguments)
 
 
 def may_have_tasks(target: StackTarget) -> bool:
@@ -167,19 +140,9 @@ def may_have_tasks(target: StackTarget) -> bool:
     return target.project.has_tasks or not target.has_directory
 
 
-def _text_with_gap(text: str, gap: Unchecked) -> str:
-    return f"{text}\n\n{gap_line(gap)}"
-
-
-def _json_with_gap(document: object, gap: Unchecked) -> object:
-    fields = warnings_json(None, PLAIN) | {"unchecked": [gap_json(gap)]}
-    return document | fields if isinstance(document, dict) else document
-
-
 def _gap(error: EngineUnavailable) -> Unchecked:
     """Return the note that no kind of warning could be checked, with this error as the reason."""
-    update_advice = f"the stack runs an earlier release of rmqcluster. To update it: {BUILD_UP}"
-    return Unchecked(tuple(WarningKind), update_advice if isinstance(error, NotUnderstood) else str(error))
+    return Unchecked(tuple(WarningKind), str(error))
 
 
 def _ask(target: StackTarget, *arguments: str, codes: frozenset[int] = VERDICT_CODES) -> tuple[int, str]:
@@ -196,20 +159,6 @@ def _ask(target: StackTarget, *arguments: str, codes: frozenset[int] = VERDICT_C
         error_class = NotUnderstood if answer.code == ExitCode.USAGE else EngineUnavailable
         raise error_class(f"`{arguments[0]}` ended with exit code {answer.code} in its container: {reason}")
     return answer.code, answer.out.rstrip()
-
-
-def _for_this_shell(target: StackTarget, text: str) -> str:
-    """Rewrite the commands in the text for the operator's shell, if the container has an earlier release.
-
-    Such a release writes its advice without the option that chooses the stack.
-    """
-    rewritten = from_member(text)
-    if rewritten == text:
-        return text
-    try:
-        return rewritten if target.member().release.is_earlier else text
-    except (BrokerUnavailable, EngineUnavailable):  # its container has just stopped
-        return text
 
 
 def _ask_for_json(target: StackTarget, *arguments: str, codes: frozenset[int] = VERDICT_CODES) -> tuple[int, object]:

@@ -16,6 +16,7 @@ from rmqcluster.cli import main, terminal
 from rmqcluster.cli.watch import monitor as watching
 from rmqcluster.cli.watch import stack_doctor
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
+from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.deploy.swarm.deploy import drill
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.engine import containers
@@ -106,7 +107,7 @@ def test_a_status_is_that_of_a_member_with_advice_for_this_shell(typed: Run, dep
 
     assert (code, out.splitlines()[0]) == (1, "DEGRADED  2 of 3")
     assert "rabbitmq3  no task" in out
-    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stack"]
+    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status"]
     assert f"{COMMAND_VARIABLE}=rmqcluster --stack fog" in deployed.bodies[0]["Env"]
 
 
@@ -274,19 +275,17 @@ def test_a_member_decides_whether_warnings_fail_the_status(typed: Run, deployed:
     deployed.commands.append(frame("{}"))
 
     assert typed("status", "--fail-on-warning", *form)[0] == 1
-    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--fail-on-warning", "--stack", *form]
+    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--fail-on-warning", *form]
 
 
 @pytest.mark.parametrize("form", [[], ["--json"]])
-@pytest.mark.parametrize(("its_code", "expected"), [(0, 1), (2, 2)])
-def test_an_earlier_release_checks_no_warning(typed: Run, deployed: EngineServer, form, its_code, expected) -> None:
-    exits_with(deployed, 64, its_code)
-    deployed.commands += [frame(""), frame('{"verdict": "its own"}')]
+def test_warnings_that_an_old_member_cannot_check_do_not_pass(typed: Run, deployed: EngineServer, form) -> None:
+    exits_with(deployed, 64)
+    deployed.commands.append(frame(""))
     code, out, _ = typed("status", "--fail-on-warning", *form)
 
-    assert code == expected
-    assert "its own" in out
-    assert "the stack runs an earlier release" in out
+    assert code == Verdict.UNKNOWN.exit_code
+    assert "exit code 64" in out
 
 
 @pytest.mark.parametrize("form", [[], ["--json"]])
@@ -297,7 +296,7 @@ def test_top_is_that_of_a_member_or_says_why_not(typed: Run, deployed: EngineSer
     assert typed("top", *form)[:2] == (0, "{}\n")
     code, out, _ = typed("top", *form)
     assert code == 69
-    assert "the stack runs an earlier release" in out
+    assert "exit code 64" in out
 
 
 @pytest.mark.parametrize("codes", [(1,), (64, 0)], ids=["this release", "an earlier release"])
@@ -309,23 +308,24 @@ def test_a_member_learns_which_workers_are_missing(typed: Run, deployed: EngineS
     deployed.commands += [frame("{}") for _ in codes]
 
     assert typed("status")[0] == codes[-1]
-    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stopped=worker (2 of 2)", "--stack"]
+    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stopped=worker (2 of 2)"]
 
 
-def test_a_member_of_any_release_learns_of_a_missing_proxy(typed: Run, deployed: EngineServer) -> None:
+def test_a_member_that_cannot_be_told_of_a_missing_proxy_still_shows_its_status(
+    typed: Run, deployed: EngineServer
+) -> None:
     proxy = {"Name": "fog_rabbitmq-proxy", "TaskTemplate": TEMPLATE, "Labels": {ROLE_LABEL: "proxy"}}
     deployed.answers["GET /services"][1].append({"ID": "id-proxy", "Version": {"Index": 1}, "Spec": proxy})
     exits_with(deployed, 64, 1)
     deployed.commands += [frame("{}"), frame("{}")]
 
     assert typed("status")[0] == 1
-    options = [body["Cmd"][2:-1] for body in deployed.bodies if "Cmd" in body]
-    assert options == [["--proxies", "0", "1"], ["--stopped=rabbitmq-proxy (1 of 1)"]]
+    options = [body["Cmd"][2:] for body in deployed.bodies if "Cmd" in body]
+    assert options == [["--proxies", "0", "1"], []]
 
 
 @pytest.mark.parametrize("info_status", [200, 500])
-@pytest.mark.parametrize(("codes", "option"), [((1,), "--swarm-error="), ((64, 1), "--stopped=")])
-def test_a_member_learns_that_swarm_did_not_answer(typed: Run, deployed, monkeypatch, info_status, codes, option):
+def test_a_member_learns_that_swarm_did_not_answer(typed: Run, deployed, monkeypatch, info_status):
     def tasks(engine, service, real=Engine.tasks):
         if service == "id-worker":
             raise EngineUnavailable("the swarm has no leader")
@@ -335,14 +335,14 @@ def test_a_member_learns_that_swarm_did_not_answer(typed: Run, deployed, monkeyp
     deployed.answers["GET /services"][1].append({"ID": "id-worker", "Version": {"Index": 1}, "Spec": worker})
     deployed.answers["GET /info"] = info_status, deployed.answers["GET /info"][1] | {"message": "busy"}
     monkeypatch.setattr(Engine, "tasks", tasks)
-    exits_with(deployed, *codes)
-    deployed.commands += [frame("DEGRADED") for _ in codes]
+    exits_with(deployed, 1)
+    deployed.commands.append(frame("DEGRADED"))
 
     code, text, _ = typed("status")
 
     assert (code, text.split()[0]) == (1, "DEGRADED")
     told = [body["Cmd"] for body in deployed.bodies if "Cmd" in body][-1][2]
-    assert told.startswith(option)
+    assert told.startswith("--swarm-error=")
     assert told.endswith("the swarm has no leader")
 
 
@@ -355,16 +355,15 @@ def test_a_worker_node_keeps_the_verdict_of_its_member(typed: Run, deployed) -> 
     code, out, _ = typed("status", "--json")
 
     assert (code, json.loads(out)["verdict"]) == (0, "healthy")
-    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--stack", "--json"]
+    assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "status", "--json"]
 
 
 @pytest.mark.parametrize("form", [[], ["--json"]])
-@pytest.mark.parametrize("codes", [(1,), (64, 0)], ids=["this release", "an earlier release"])
-def test_health_learns_of_a_missing_proxy(typed: Run, deployed: EngineServer, form, codes) -> None:
+def test_health_learns_of_a_missing_proxy(typed: Run, deployed: EngineServer, form) -> None:
     proxy = {"Name": "fog_rabbitmq-proxy", "TaskTemplate": TEMPLATE, "Labels": {ROLE_LABEL: "proxy"}}
     deployed.answers["GET /services"][1].append({"ID": "id-proxy", "Version": {"Index": 1}, "Spec": proxy})
-    exits_with(deployed, *codes)
-    deployed.commands += [frame("{}") for _ in codes]
+    exits_with(deployed, 1)
+    deployed.commands.append(frame("{}"))
 
-    assert typed("health", *form)[0] == codes[-1]
+    assert typed("health", *form)[0] == 1
     assert deployed.bodies[0]["Cmd"] == ["rmqcluster", "health", "--proxies", "0", "1", *form]

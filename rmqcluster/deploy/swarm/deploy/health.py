@@ -19,53 +19,34 @@ SWARM_ERROR = "--swarm-error"
 
 def health_report(here: Inside, has_tasks: bool, *options: str) -> tuple[int, str]:
     """Return the exit code of the health check, and its report, which has a line for each service."""
-    newest_form: list[str] = next(iter(member_options(here, has_tasks)), [])
-    all_options = [*options, *newest_form]
     try:
-        result = here.rmqcluster("health", *all_options)
-        if all_options and result.code == ExitCode.USAGE:  # a member of an earlier release does not know the options
-            result = here.rmqcluster("health")
+        result = here.rmqcluster("health", *options, *member_options(here, has_tasks))
     except EngineUnavailable as error:
         return unreachable_report(error)
     task_lines = report.schedulers_and_workers(here.engine, here.stack) if has_tasks else []
     return result.code, "\n".join([(result.out or result.err).rstrip(), *_of_proxy(here), *task_lines])
 
 
-def member_options(here: Inside, has_tasks: bool) -> list[list[str]]:
+def member_options(here: Inside, has_tasks: bool) -> list[str]:
     """Return `service_options`, together with the state of the overlay."""
-    alternatives = service_options(here, has_tasks)
-    is_swarm_silent = any(option.startswith(SWARM_ERROR) for options in alternatives for option in options)
-    return with_overlay(alternatives, None if is_swarm_silent else overlay.examine(here))
+    options = service_options(here, has_tasks)
+    is_swarm_silent = any(option.startswith(SWARM_ERROR) for option in options)
+    return with_overlay(options, None if is_swarm_silent else overlay.examine(here))
 
 
-def with_overlay(alternatives: list[list[str]], state: Overlay | None) -> list[list[str]]:
-    """Put a form of the options first that also tells the state of the overlay, if that is known."""
-    if state is None:
-        return alternatives
-    newest_form = alternatives[0] if alternatives else []
-    return [[*newest_form, f"--overlay={overlay_reports.encode(state)}"], *alternatives]
+def with_overlay(options: list[str], state: Overlay | None) -> list[str]:
+    """Add the option that tells the state of the overlay, if that is known."""
+    return options if state is None else [*options, f"--overlay={overlay_reports.encode(state)}"]
 
 
-def service_options(here: Inside, has_tasks: bool) -> list[list[str]]:
-    """Return the options that tell a member about the state of proxies, schedulers and workers.
-
-    The result lists alternatives: first the form for the newest release, then one that earlier releases understand. It
-    is empty if there is nothing to tell.
-    """
+def service_options(here: Inside, has_tasks: bool) -> list[str]:
+    """Return the options that tell a member about the state of proxies, schedulers and workers."""
     try:
-        stopped = _stopped_services(here)
+        options = [f"--stopped={service}" for service in _stopped_services(here)]
         proxies = report.proxy_count(here.engine, here.stack)
     except EngineUnavailable as error:
-        if not _covers_workers(here, has_tasks):
-            return []
-        reason = printable(str(error), 200)
-        return [[f"{SWARM_ERROR}={reason}"], [f"--stopped=possibly the workers, as Swarm did not answer: {reason}"]]
-    options = [f"--stopped={service}" for service in stopped]
-    if proxies is None:
-        return [options] if options else []
-    running, wanted = proxies
-    older_form = [*options, f"--stopped={PROXY} ({wanted - running} of {wanted})"] if running < wanted else options
-    return [[*options, "--proxies", str(running), str(wanted)], *([older_form] if older_form else [])]
+        return [f"{SWARM_ERROR}={printable(str(error), 200)}"] if _covers_workers(here, has_tasks) else []
+    return options if proxies is None else [*options, "--proxies", *map(str, proxies)]
 
 
 def _covers_workers(here: Inside, has_tasks: bool) -> bool:
