@@ -31,7 +31,7 @@ from functools import lru_cache
 from itertools import count
 from pathlib import Path
 
-from rmqcluster.base.atomic import sync_directory, write_file
+from rmqcluster.base.atomic import delete, sync_directory, write_file
 from rmqcluster.base.commands import DOWN, RECLAIM, shell_word
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.base.strict_json import parse_json
@@ -150,7 +150,7 @@ class DataVolume:
             if self.data_dir.is_dir():
                 shutil.rmtree(self.data_dir)
             for suffix in _SIDE_FILES:
-                _remove(self._base / f"{self._node}{suffix}")
+                delete(self._base / f"{self._node}{suffix}")
             sync_directory(self._base)
         except OSError as error:
             raise _unusable(self.data_dir, error) from error
@@ -383,13 +383,6 @@ def _children(directory: Path) -> list[Path]:
         return []
     except OSError as error:
         raise _unusable(directory, error) from error
-
-
-def _remove(path: Path) -> None:
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)
 
 
 def _unusable(path: Path, error: OSError) -> ConfigurationError:

@@ -20,7 +20,7 @@ from importlib import import_module
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from rmqcluster.base.atomic import write_file
+from rmqcluster.base.atomic import delete, write_file
 from rmqcluster.base.config import env_file, table
 from rmqcluster.base.config.certificates import expiry
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
@@ -44,7 +44,7 @@ from rmqcluster.deploy.hosts.systemd import Systemd
 from rmqcluster.deploy.hosts.transfer_process import TransferProcess
 from rmqcluster.deploy.relocation import handover
 from rmqcluster.deploy.relocation.copies import Role
-from rmqcluster.deploy.relocation.data_directory import MARK, delete
+from rmqcluster.deploy.relocation.data_directory import MARK
 from rmqcluster.deploy.relocation.transfer import MoveProgress, MoveRequest
 from rmqcluster.errors import ConfigurationError, NotRunning
 

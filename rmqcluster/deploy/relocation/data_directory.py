@@ -6,14 +6,13 @@ without a question. So a move can break off anywhere.
 """
 
 import os
-import shutil
 import stat
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from rmqcluster.base.atomic import write_file
+from rmqcluster.base.atomic import delete, write_file
 
 MARK = "rmqcluster-copy"
 _OURS = "rmqcluster"
@@ -86,11 +85,3 @@ class DataDirectory:
         for path in self.entries():
             delete(path)
         self.unmark()
-
-
-def delete(path: Path) -> None:
-    """Delete a file, a link or a directory with its content, if it exists."""
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)

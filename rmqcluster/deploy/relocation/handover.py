@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.base.amounts import mebibytes
-from rmqcluster.base.atomic import sync_directory
+from rmqcluster.base.atomic import delete, sync_directory
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
@@ -27,7 +27,7 @@ from rmqcluster.broker.node.move_mark import MoveMark
 from rmqcluster.deploy.relocation import mirror
 from rmqcluster.deploy.relocation.channel import Channel, RemoteMirror, accepted, connected
 from rmqcluster.deploy.relocation.copies import DataCopy, Role
-from rmqcluster.deploy.relocation.data_directory import DataDirectory, delete
+from rmqcluster.deploy.relocation.data_directory import DataDirectory
 from rmqcluster.deploy.relocation.mirror import Entry, LocalMirror
 from rmqcluster.deploy.relocation.transfer import MoveAction, MoveRequest
 from rmqcluster.errors import OperationRefused

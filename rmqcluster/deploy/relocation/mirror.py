@@ -14,8 +14,9 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import IO, NamedTuple, Protocol
 
+from rmqcluster.base.atomic import delete
 from rmqcluster.base.process import lock, syscalls
-from rmqcluster.deploy.relocation.data_directory import DataDirectory, delete
+from rmqcluster.deploy.relocation.data_directory import DataDirectory
 
 BLOCK_BYTES = 2**20
 SYNC_BYTES = 128 * 2**20  # unsynced data is limited, so that it does not hold up the syncs of others on that disk
