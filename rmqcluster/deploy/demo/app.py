@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.definition import Definition
 
+# Rolling update from 0.18.2: a revision without this file may hold databases and what git ignores.
+FOLLOWS_GIT = "follows-git"
 SQLITE_SUFFIXES = (".db", ".sqlite", ".sqlite3")
 SQLITE_HEADER = b"SQLite format 3\0"
 # Selects the ready workers that have all the functions in the first parameter, except those whose id is in the second.
@@ -127,12 +129,13 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
         app_files.check_apart(source, Path(app.secrets))
     excluded = [demo.directory, source / "rmqcluster", *(Path(path) for path in (app.secrets, app.env_file) if path)]
     selection = app_code.select(source, app.modules, excluded)
+    app_code.check_nothing_lost(source, selection, _unfiltered_files(demo, app))
     requirements = app_files.requirements(source)
     code_files = selection.files
     secret_values = app_files.secrets(Path(app.secrets)) if app.secrets else {}
     # Other users need access only if the workers run as root, because only then do tasks run as other users.
     app_directory = layout.make_directory(demo.app_directory(), current_user, 0o755 if current_user.uid == 0 else 0o700)
-    layout.make_directory(app_directory / app.revision, current_user)
+    (layout.make_directory(app_directory / app.revision, current_user) / FOLLOWS_GIT).touch()
     if app.env_file:
         app_env.check_left_out(Path(app.env_file), source, code_files)
         layout.write(tasks.env_file_of(demo, app), app_env.content_of(Path(app.env_file)), current_user, 0o600)
@@ -154,11 +157,22 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
     return replace(app, packages=_installed(demo, app, code_files, requirements, say))
 
 
+def _unfiltered_files(demo: DemoState, app: DemoApp) -> list[str]:
+    """Return the workers' files, if 0.18.2 has deployed them from the same directory as `app`."""
+    earlier = demo.app
+    if earlier is None or earlier.source != app.source:
+        return []
+    if (demo.app_directory() / earlier.revision / FOLLOWS_GIT).exists():
+        return []
+    code = tasks.code(demo, earlier)
+    return [str(path.relative_to(code)) for path in code.rglob("*")]
+
+
 def _sqlite_warnings(source: Path, code: Sequence[Path]) -> Iterator[str]:
     """Yield a warning for each SQLite database among the copied files, `code`, because the workers do not share it.
 
-    A database at the top of `source` gets one even if it is not copied, since the .dockerignore of many Django projects
-    excludes it. Only files with one of the `SQLITE_SUFFIXES` are examined.
+    A database at the top of `source` gets one even if it is not copied, since a Django project's tasks then find no
+    tables. Only files with one of the `SQLITE_SUFFIXES` are examined.
     """
     for path in sorted({*code, *(Path(entry.name) for entry in source.iterdir())}):
         if path.suffix in SQLITE_SUFFIXES and _is_sqlite(source / path):

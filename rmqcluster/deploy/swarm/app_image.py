@@ -38,6 +38,8 @@ from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
 from rmqcluster.tasks.application import app_project
 
 INPUTS_LABEL = "rmqcluster.app-inputs"  # on an image: the hash of all that it was built from
+# Rolling update from 0.18.2: an image without this label may hold databases and what git ignores.
+FOLLOWS_GIT_LABEL = "rmqcluster.app-follows-git"
 BUILD_SECONDS = 3600.0
 SHOWN_LINES = 25
 INSTALLER = "image/install-python.sh"
@@ -65,7 +67,7 @@ def build(project: Project, engine: Engine, say: Say) -> None:
     """Build the workers' image, unless its inputs are unchanged, and push it if REGISTRY is set.
 
     The image is built under a temporary tag, and gets its real name only once the user's modules can be imported in it.
-    Raises ConfigurationError, CommandFailed or EngineUnavailable.
+    Raises ConfigurationError, CommandFailed, OperationRefused or EngineUnavailable.
     """
     chosen, missing = images.choose({**project.variables, APP: ""}, engine.image, has_tasks=True)
     image_names = {image.variable: image.name for image in chosen}
@@ -73,9 +75,11 @@ def build(project: Project, engine: Engine, say: Say) -> None:
         raise ConfigurationError(
             "\n".join(f"{problem.what}. Type:  {problem.fix}" for problem in preflight.images(missing))
         )
-    sources = app_context.gather(project, say)
     base = image_names[IMAGE]
     name = app_image(project.variables)
+    registry = project.variables.get("REGISTRY", "").strip().rstrip("/")
+    earlier_names = [name, f"{registry}/{name}"] if registry else [name]
+    sources = app_context.gather(project, say, _unfiltered_files(engine, earlier_names))
     project_files, dependencies = _project(project, engine, base, sources, say)
     install = partial(_with_requirements, project, engine, base, sources, say)
     base = app_project.install(sources.pyproject, sources.lines, dependencies, install, say)
@@ -94,10 +98,21 @@ def build(project: Project, engine: Engine, say: Say) -> None:
         finally:
             with suppress(Missing), docker_errors():
                 engine.api.remove_image(temporary_tag, noprune=True)
-    if registry := project.variables.get("REGISTRY", "").strip().rstrip("/"):
+    if registry:
         say(f"pushing {registry}/{name}")
         _docker(engine, ["tag", name, f"{registry}/{name}"], "Correct REGISTRY in .env")
         _docker(engine, ["push", "-q", f"{registry}/{name}"], f"Log in:  docker login {registry.partition('/')[0]}")
+
+
+def _unfiltered_files(engine: Engine, names: Sequence[str]) -> list[str]:
+    """Return the code's files in the first of these images that this host has, if 0.18.2 has built it."""
+    image = next((name for name in names if _built_from(engine, name)), None)
+    if image is None or _label(engine, image, FOLLOWS_GIT_LABEL):
+        return []
+    result = app_definitions.in_image(engine, image, ["find", "/app", "-type", "f", "-print0"])
+    if result.code:
+        raise CommandFailed(f"the files of {image} cannot be listed:\n{quoted(result.err, SHOWN_LINES)}\nTry again")
+    return [name.removeprefix("/app/") for name in os.fsdecode(result.stdout).split("\0") if name]
 
 
 def _project(project: Project, engine: Engine, base: str, sources: AppSources, say: Say) -> tuple[Context, list[str]]:

@@ -1,14 +1,15 @@
 """Selects the files in a user's directory that are deployed to the workers.
 
-Every task can read those files, and a registry may store them. So hidden files, private keys, secrets, backups and
-whatever `.dockerignore` names are left out. A file that the user lists in `.rmqcluster-include` is deployed all the
-same. Listing a directory there only exempts it from `.dockerignore`.
+Every task can read those files, and a registry may store them. So hidden files, private keys, secrets, backups,
+databases and whatever git or `.dockerignore` ignores are left out. A file that the user lists in `.rmqcluster-include`
+is deployed all the same. Listing a directory there only exempts it from being ignored.
 """
 
 import os
-from collections.abc import Collection, Iterator, Mapping, Sequence
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -16,9 +17,10 @@ from rmqcluster.base.amounts import and_more
 from rmqcluster.base.config import env_file, files, parse, private_files
 from rmqcluster.base.config.private_files import Private
 from rmqcluster.base.text import printable
-from rmqcluster.errors import ConfigurationError
+from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.tasks.application import dockerignore
 from rmqcluster.tasks.application.dockerignore import IgnoreFile
+from rmqcluster.tasks.application.gitignore import GitIgnore
 
 INCLUDE = ".rmqcluster-include"
 FILES_MAX = 20_000
@@ -28,7 +30,15 @@ ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")  # a directory with one of thes
 SHOWN_NAMES = 20  # how many of the paths that were left out a note lists for each reason
 # The reasons for leaving a path out, besides those of `Private`.
 IGNORED = dockerignore.NAME
+GIT_IGNORED = "ignored by git"
+DATABASE = "databases"
 NOT_CODE = "hidden, or not code"
+# The start of a SQLite database, of its write-ahead log or journal, or of an archive from pg_dump.
+_DATABASE_FILE = re.compile(rb"SQLite format 3\0|\x37\x7f\x06[\x82\x83]|\xd9\xd5\x05\xf9\x20\xa1\x63\xd7|PGDMP\x01")
+# A dump of PostgreSQL or MySQL as text counts only if it has rows, since a schema may be part of the code.
+_DUMP_WITH_ROWS = re.compile(
+    rb".{0,200}^-- (?:PostgreSQL database|MySQL|MariaDB) dump.*^-- (?:Data for Name|Dumping data)", re.S | re.M
+)
 Verdict = tuple[Path, str | None]  # a path and the reason why it is left out, or None if it is deployed
 
 
@@ -38,6 +48,7 @@ class AppCode:
 
     files: Sequence[Path]
     notes: Sequence[str]
+    left_out: Mapping[Path, str]  # the reason for each file, or whole directory, that is not deployed
 
 
 def select(
@@ -45,20 +56,24 @@ def select(
 ) -> AppCode:
     """Select the files below `source` that the workers get. A symbolic link counts as what it points to.
 
-    The paths in `excluded` are left out, except for files that `.rmqcluster-include` lists. `.dockerignore` does not
-    apply to the relative paths in `unignored`, and is not used at all if it would exclude one of the `modules`.
+    The paths in `excluded` are left out, except for files that `.rmqcluster-include` lists. Neither git's patterns nor
+    `.dockerignore` apply to the relative paths in `unignored`.
 
-    Raises ConfigurationError if a file cannot be read, if there is too much, or if a module contains a private key.
+    Raises ConfigurationError if a file cannot be read, if there is too much, or if one of the `modules` is ignored or
+    contains a private key.
     """
     top = source.resolve()
     try:
         included = _included(top)
-        walk = _Walk(top, dockerignore.read(top), {*map(_real, excluded)}, included, {*included, *unignored})
+        real_excluded = {*map(_real, excluded)}
+        walk = _Walk(top, dockerignore.read(top), GitIgnore(top), real_excluded, included, {*included, *unignored})
         needed = [file for module in modules for file in files_of(top, module)]
-        notes = []
-        if ignored := next(filter(walk.is_ignored, needed), None):
-            notes.append(f"{IGNORED} excludes {_shown(ignored)}, so it was written for another build, and is not used")
-            walk = replace(walk, ignore=IgnoreFile())
+        for file in needed:
+            if reason := walk.why_ignored(file):
+                raise ConfigurationError(
+                    f"{'git' if reason == GIT_IGNORED else IGNORED} ignores {_shown(file)}, which the workers have to "
+                    f"import. Correct that pattern, or name the file or its directory in {_shown(top / INCLUDE)}"
+                )
         excluded_before = len(walk.excluded)
         verdicts = walk.run()
         # The walk has found a stack's `.env` that names secret files, and may already have accepted those. So
@@ -73,7 +88,25 @@ def select(
             f"{_shown(top / with_key)} contains a private key, which every task could read. Move the key to a file in "
             f"the directory of --secrets; or, to deploy it, name the file in {INCLUDE}"
         )
-    return AppCode([path for path, reason in verdicts.items() if reason is None], [*notes, *_notes(top, verdicts)])
+    left_out = {path: reason for path, reason in verdicts.items() if reason is not None}
+    return AppCode([path for path in verdicts if path not in left_out], list(_notes(top, verdicts)), left_out)
+
+
+def check_nothing_lost(source: Path, code: AppCode, deployed: Iterable[str]) -> None:
+    """Raise OperationRefused if the workers would lose files without the user having decided so.
+
+    Rolling update from 0.18.2: that release also deployed databases and what git ignores, and tasks may need some of
+    them. `deployed` has the relative paths of the files that it gave the workers.
+    """
+    had = {path for file in map(Path, deployed) for path in (file, *file.parents)}
+    lost = [path for path, reason in code.left_out.items() if reason in (GIT_IGNORED, DATABASE) and path in had]
+    if lost:
+        names = "".join(f"  {_listed(source, path)}\n" for path in lost)
+        raise OperationRefused(
+            f"databases and files that git ignores are no longer deployed, so the workers would lose:\n{names}"
+            f"Nothing was changed. In {_shown(source)}, add each path to {INCLUDE} if tasks need it, and otherwise to "
+            f"{IGNORED}. Then repeat this command"
+        )
 
 
 def _included(top: Path) -> set[Path]:
@@ -109,6 +142,7 @@ class _Walk:
 
     top: Path
     ignore: IgnoreFile
+    git: GitIgnore
     excluded: set[Path]  # real paths; the secret files of each stack that the walk finds are added
     included: Collection[Path]
     unignored: Collection[Path]
@@ -130,11 +164,14 @@ class _Walk:
                 )
         return verdicts
 
-    def is_ignored(self, path: Path) -> bool:
-        """Tell whether `.dockerignore` excludes the path or its link's target, and `unignored` does not exempt it."""
-        if not self.ignore.patterns or any(map(path.is_relative_to, self.unignored)):
-            return False
-        return any(map(self.ignore.excludes, self._names(path)))
+    def why_ignored(self, path: Path) -> str | None:
+        """Return whether `.dockerignore` or git ignores the path or its link's target, as a reason; or None."""
+        if any(map(path.is_relative_to, self.unignored)):
+            return None
+        if self.ignore.patterns and any(map(self.ignore.excludes, self._names(path))):
+            return IGNORED
+        place = _real(self.top / path.parent) / path.name
+        return GIT_IGNORED if any(map(self.git.ignores, {place, _real(place)})) else None
 
     def _names(self, path: Path) -> set[Path]:
         """Return the path, and also the path that it resolves to if that is inside `top`."""
@@ -156,7 +193,7 @@ class _Walk:
             elif reason := self._reason(path, real):
                 yield path, reason
             elif real.is_file():
-                yield path, private_files.kind(self.top / path)
+                yield path, private_files.kind(self.top / path) or (DATABASE if _is_database(real) else None)
 
     def _directory(self, path: Path, above: tuple[Path, ...]) -> Iterator[Verdict]:
         """Yield the verdicts for a subdirectory: for its contents, or a single one if all of it is left out.
@@ -166,7 +203,7 @@ class _Walk:
         reason = self._reason(path, above[-1])
         if reason is None:
             yield from self._below(path, above)
-        elif reason == IGNORED and self._may_have_exceptions(path):
+        elif reason != NOT_CODE and self._may_have_exceptions(path, reason):
             below = list(self._below(path, above))
             yield from below if any(inner_reason is None for _, inner_reason in below) else [(path, reason)]
         else:
@@ -176,12 +213,12 @@ class _Walk:
             )
             yield from ((file, None) for file in included_files)
 
-    def _may_have_exceptions(self, directory: Path) -> bool:
+    def _may_have_exceptions(self, directory: Path, reason: str) -> bool:
         """Tell whether something inside an ignored directory may be deployed after all, so that it must be entered."""
         if not os.access(self.top / directory, os.R_OK | os.X_OK):  # such as the volume of a database
             return False
         is_on_the_way = any(directory in path.parents for path in self.unignored)
-        return is_on_the_way or any(map(self.ignore.may_except_below, self._names(directory)))
+        return is_on_the_way or (reason == IGNORED and any(map(self.ignore.may_except_below, self._names(directory))))
 
     def _reason(self, path: Path, real: Path) -> str | None:
         """Return why a path is left out, judging by its name and place but not by a file's content; or None."""
@@ -190,7 +227,16 @@ class _Walk:
         on_the_way = [real, *real.parents][: len(real.parts) - len(common_parent.parts)]
         if any(place in self.excluded for place in on_the_way) or any(map(_is_no_code, {self.top / path, *on_the_way})):
             return NOT_CODE
-        return IGNORED if self.is_ignored(path) else None
+        return self.why_ignored(path)
+
+
+def _is_database(file: Path) -> bool:
+    """Tell whether a file is part of a SQLite database, or a dump with rows."""
+    if file.name.endswith("-shm") and file.with_name(file.name.removesuffix("shm") + "wal").exists():
+        return True
+    with file.open("rb") as stream:
+        head = stream.read(private_files.HEAD_BYTES)
+    return bool(_DATABASE_FILE.match(head) or _DUMP_WITH_ROWS.match(head))
 
 
 def _is_no_code(path: Path) -> bool:
@@ -221,14 +267,18 @@ def _notes(top: Path, verdicts: Mapping[Path, str | None]) -> Iterator[str]:
 
     Advice on how to include them follows, unless `NOT_CODE` was the only reason.
     """
-    for reason in (*Private, IGNORED, NOT_CODE):
+    for reason in (*Private, DATABASE, GIT_IGNORED, IGNORED, NOT_CODE):
         paths = [path for path, path_reason in verdicts.items() if path_reason == reason and path.name != "__pycache__"]
         paths.sort(key=lambda path: len(path.parts))
-        names = [_shown(path) + "/" * os.path.isdir(top / path) for path in paths[:SHOWN_NAMES]]  # noqa: PTH112
+        names = [_listed(top, path) for path in paths[:SHOWN_NAMES]]
         if names:
             yield f"left out ({reason}): {', '.join(names)}{and_more(len(paths) - len(names))}"
-    if not {*Private, IGNORED}.isdisjoint(verdicts.values()):
+    if {*verdicts.values()} - {None, NOT_CODE}:
         yield f"if tasks need one of these, add its path to {_shown(top / INCLUDE)}; for a secret, use --secrets"
+
+
+def _listed(top: Path, path: Path) -> str:
+    return _shown(path) + "/" * os.path.isdir(top / path)  # noqa: PTH112 - pathlib's can raise
 
 
 def _real(path: Path) -> Path:

@@ -58,7 +58,7 @@ def read(directory: Path) -> IgnoreFile:
     for where, line in lines(directory / NAME):
         text = cleaned(line.removeprefix("!").strip())
         try:
-            expression = re.compile(f"{_expression(text)}(?:/.*)?", re.DOTALL)
+            expression = re.compile(f"{translate(text)}(?:/.*)?", re.DOTALL)
         except (ValueError, re.error):
             advice = "complete it, or put \\ before a [ or \\ that is part of a name"
             raise ConfigurationError(f"{where}: {printable(line, 100)} is not a pattern; {advice}") from None
@@ -82,7 +82,7 @@ def cleaned(path: str) -> str:
     return path and (posixpath.normpath(path).lstrip("/") or ".")
 
 
-def _expression(pattern: str) -> str:
+def translate(pattern: str) -> str:
     """Translate a pattern into a regular expression. Raises ValueError if it is empty or incomplete."""
     tokens = _TOKEN.findall(pattern)
     if not tokens or {"[", "\\"} & set(tokens):

@@ -110,7 +110,7 @@ def test_a_deploy_warns_of_sqlite(idle, capsys):  # noqa: F811
         with closing(sqlite3.connect(name)) as database:
             database.execute("create table page (title)")
     Path("Thumbs.db").write_text("other")
-    Path(".dockerignore").write_text("*.sqlite3")
+    Path(".rmqcluster-include").write_text("copied.db")
     run(["--demo", "app", "jobs"])
     copied, ignored = (line for line in capsys.readouterr().out.splitlines() if line.endswith("--demo dev"))
     assert "copied.db is a SQLite database, and the workers get a copy" in copied

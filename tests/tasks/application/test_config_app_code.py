@@ -79,14 +79,13 @@ def test_a_long_list_is_cut(tmp_path):
 
 @pytest.mark.parametrize("root", ["", "src/"])
 @pytest.mark.parametrize("ignore", ["*\n!dist", "**/shop", "**/*.py", "**/__init__.py"])
-def test_an_ignore_file_that_excludes_a_module_is_not_used(tmp_path, root, ignore):
-    kept = ["data.csv", f"{root}shop/__init__.py", f"{root}shop/jobs.py"]
-    lay_out(tmp_path, *kept, "server.key", "postgres.tar", ignore=f"data.csv\n{ignore}")
-    files, notes = select(tmp_path)
-
-    assert files == kept
-    assert f".dockerignore excludes {root}shop/" in notes
-    assert "written for another build" in notes
+def test_an_ignore_file_that_excludes_a_module_is_refused(tmp_path, root, ignore):
+    kept = [f"{root}shop/__init__.py", f"{root}shop/jobs.py"]
+    lay_out(tmp_path, *kept, "customers.csv", ignore=f"customers.csv\n{ignore}")
+    with pytest.raises(ConfigurationError, match=rf"\.dockerignore ignores {root}shop/"):
+        select(tmp_path)
+    lay_out(tmp_path, include=f"{root}shop")
+    assert select(tmp_path)[0] == kept
 
 
 def test_a_file_is_included_by_its_path_and_a_directory_only_against_the_ignore_file(tmp_path):

@@ -87,12 +87,16 @@ class AppSources:
         }
 
 
-def gather(project: Project, say: Say) -> AppSources:
-    """Select the user's code and read its requirements, printing what is left out. Raises ConfigurationError."""
+def gather(project: Project, say: Say, unfiltered_files: Iterable[str] = ()) -> AppSources:
+    """Select the user's code and read its requirements, printing what is left out.
+
+    Raises ConfigurationError, or OperationRefused as `app_code.check_nothing_lost` does for `unfiltered_files`.
+    """
     code_directory = source(project)
     modules = project.variables.get(APP, "").replace(",", " ").split()
     excluded = [*_stack_files(project), *_private(code_directory)]
     selected = app_code.select(code_directory, modules, excluded)
+    app_code.check_nothing_lost(code_directory, selected, unfiltered_files)
     if env_file := project.variables.get(ENV_FILE):
         app_env.check_left_out(project.directory / env_file, code_directory, selected.files)
     for note in selected.notes:
@@ -102,7 +106,7 @@ def gather(project: Project, say: Say) -> AppSources:
         lines = app_files.requirements(code_directory, TASKS_EXTRA)
     files = selected.files
     local_paths = [path for line in lines for path in _local_paths(line) if os.path.lexists(code_directory / path)]
-    # pip needs each local path that a requirement names, even if .dockerignore keeps it out of the code.
+    # pip needs each local path that a requirement names, even if git or .dockerignore keeps it out of the code.
     if missing_paths := [path for path in local_paths if not any(file.is_relative_to(path) for file in files)]:
         files = app_code.select(code_directory, modules, excluded, missing_paths).files
     code = {f"code/{file}": code_directory / file for file in selected.files}
