@@ -1,4 +1,4 @@
-"""Chooses the next move within the first step of a rollout's plan. Pure: `loop.py` makes the move.
+"""Chooses the next move within the first step of a rollout's plan. Pure: `executor.py` makes the move.
 
 Each move either changes what is observed or can be repeated, so a rollout may be killed between any two of them.
 
@@ -128,14 +128,14 @@ def last_move(o: Observed) -> NextMove | None:
     It waits until the cluster is healthy, and then clears the restarts and the members underway from the intent.
     """
     if o.survey.unsettled or not all(seat.runs for seat in o.deployment.seats if seat.deployed):
-        return _failing(o) or Await(_progress(o.deployment.seats) or o.survey.unsettled)
+        return _failing(o) or Await(_progress(o.deployment.seats) or o.survey.beside_alarms or o.survey.unsettled)
     return clear_intent(o)
 
 
 def is_held_by_alarm(o: Observed) -> bool:
-    """Tell whether all members are in place while one has an alarm. No wait of a rollout would end that."""
+    """Tell whether all members are in place, and an alarm is all that is wrong. No wait of a rollout would end it."""
     are_ready = all(seat.runs and o.survey.member(seat.node).ready for seat in o.deployment.seats if seat.deployed)
-    return bool(o.survey.alarms) and are_ready and o.survey.provisioned is not False
+    return bool(o.survey.alarms) and not o.survey.beside_alarms and are_ready and o.survey.provisioned is not False
 
 
 def clear_intent(o: Observed) -> Remember | None:

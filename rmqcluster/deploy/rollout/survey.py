@@ -4,7 +4,7 @@ The `survey` command runs inside the cluster, and prints the result of `survey_o
 `from_json`. The two may be of different releases.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
@@ -14,11 +14,12 @@ from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import in_words
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.remarks import HoldKind, NoteKind
-from rmqcluster.cluster.status.checks import founding_again
+from rmqcluster.cluster.status.checks import alarm, founding_again
 from rmqcluster.cluster.status.claims import claims_of
 from rmqcluster.cluster.status.format import in_full
 from rmqcluster.cluster.status.members import known_views
 from rmqcluster.cluster.status.model import MemberStatus, Sources, Status
+from rmqcluster.cluster.status.operations import inspection_found
 from rmqcluster.cluster.status.picture import Picture, picture_of
 from rmqcluster.cluster.status.single_copies import largest_in_words, type_choice_notes
 from rmqcluster.cluster.status.summary import NOT_CAUGHT_UP, summarise
@@ -65,6 +66,7 @@ class Survey:
     full_queues: str = ""  # names the queues that refuse publishers at their limit
     takes_applications: bool | None = False  # like `takes_definitions`, for the applications' accounts
     no_type_choice: str = ""  # warns of the members that do not choose the types of queues
+    beside_alarms: str = ""  # while there is an alarm: what else is wrong, that the alarm does not explain
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -92,6 +94,7 @@ def survey_of(sources: Sources) -> Survey:
     picture = picture_of(sources)
     status = summarise(replace(without_full_queues(sources), ignores_logins=True))
     notes = picture.coordinator.notes if picture.coordinator else ()
+    is_short_during_alarm = bool(picture.alarms) and inspection_found(picture, NoteKind.SHORT)
     return Survey(
         members={member.node: _member(member, picture) for member in picture.members} | _exited(picture),
         listed=tuple(sorted(picture.listed)) if picture.listed or _is_blank(sources) else None,
@@ -106,29 +109,39 @@ def survey_of(sources: Sources) -> Survey:
         single_copies=largest_in_words(status.single_copies) if status.single_copies else "",
         alarms=picture.alarms if known_views(sources) else None,
         doubt=claims_of(picture).doubt,
-        alarm_withholds_replicas=status.lacking == NOT_CAUGHT_UP and _is_short_during_alarm(picture),
+        alarm_withholds_replicas=status.lacking == NOT_CAUGHT_UP and is_short_during_alarm,
         is_refused_by_redis=sources.store_refuses,
         progress=status.progress,
         full_queues=next((in_full(note.what) for note in notes if note.kind is NoteKind.FULL), ""),
         no_type_choice=next((note.reason for note in type_choice_notes(picture)), ""),
+        beside_alarms=_beside_alarms(sources, picture) if picture.alarms else "",
     )
 
 
 def without_full_queues(sources: Sources) -> Sources:
     """Return the sources as they would be if no queue were full."""
+    return _without_notes(sources, {NoteKind.FULL})
+
+
+def _without_notes(sources: Sources, kinds: Collection[NoteKind]) -> Sources:
+    """Return the sources as they would be if the inspection of the queues had found nothing of these kinds."""
     if sources.store is None:
         return sources
     announcements = {
-        node: replace(announcement, notes=tuple(note for note in announcement.notes if note.kind is not NoteKind.FULL))
+        node: replace(announcement, notes=tuple(note for note in announcement.notes if note.kind not in kinds))
         for node, announcement in sources.store.announcements.items()
     }
     return replace(sources, store=replace(sources.store, announcements=announcements))
 
 
-def _is_short_during_alarm(picture: Picture) -> bool:
-    """Tell whether there is an alarm, and the last inspection found queues with too few replicas."""
-    notes = picture.coordinator.notes if picture.coordinator else ()
-    return bool(picture.alarms) and any(note.kind is NoteKind.SHORT for note in notes)
+def _beside_alarms(sources: Sources, picture: Picture) -> str:
+    """Return the first trouble other than the alarms and the automatic repairs that they hold up, or "" if none."""
+    held_up = {kind for kind in NoteKind if kind.follows}
+    status = summarise(replace(_without_notes(sources, {NoteKind.FULL, *held_up}), ignores_logins=True))
+    alarms = {in_full(note.reason) for note in alarm(picture)}
+    is_repair_held_up = status.lacking == NOT_CAUGHT_UP and any(inspection_found(picture, kind) for kind in held_up)
+    others = (reason for reason, _ in status.findings if reason not in alarms)
+    return next(others, "" if is_repair_held_up else status.lacking)
 
 
 def _takes_definitions(sources: Sources) -> bool | None:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from rmqcluster.base.commands import Command
 from rmqcluster.deploy.rollout import planner
 from rmqcluster.deploy.rollout.model import Consent, Observed, RolloutPlan, Seat, Step, StepKind, TransientLoss
 
@@ -49,6 +50,15 @@ def unforeseen(agreed: Iterable[TransientLoss], losses: Iterable[TransientLoss])
     """Return the losses in queues that the `agreed` ones do not name. An uncounted member's loss covers its queues."""
     named = {(loss.member, loss.vhost, loss.queue) for loss in agreed}
     return [loss for loss in losses if named.isdisjoint({(loss.member, loss.vhost, loss.queue), (loss.member, "", "")})]
+
+
+def still_drained(o: Observed, seats: Iterable[Seat]) -> list[str]:
+    """Return a line for each of these members that is drained, as an interrupted run may have left it."""
+    return [
+        f"{seat.name} stays drained, and takes no clients until its restart or `{Command(f'revive {seat.node}')}`"
+        for seat in seats
+        if o.survey.member(seat.node).drained
+    ]
 
 
 def lines(losses: Iterable[TransientLoss]) -> list[str]:

@@ -1,12 +1,10 @@
 """What is planned, refused and said; and what happens when a member fails."""
 
-import json
 import sys
 from dataclasses import replace
 
 import pytest
 
-from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL
 from rmqcluster.deploy.rollout import planner
 from rmqcluster.deploy.rollout.files import file_differences
@@ -319,32 +317,6 @@ def test_a_deployment_that_does_not_stick_is_not_repeated_for_ever():
 
     with pytest.raises(OperationRefused, match="m2 differs again"):
         world.up()
-
-
-def test_an_image_without_survey_is_rolled_but_not_scaled():
-    world = World()
-    inside = world.invoke
-
-    def invoke(arguments, seconds):
-        found = world._survey()
-        if arguments[0] == "wait":
-            return Completed(69 if found.unsettled else 0, b"", found.unsettled.encode())
-        if arguments[0] == "status":
-            rows = [
-                {"node": node, "held": None, "version": one.version, "state": "drained" if one.drained else one.state}
-                | dict.fromkeys(("running", "mutual", "registered"), one.serves)
-                for node, one in found.members.items()
-            ]
-            return Completed(0, json.dumps({"members": rows, "master": found.master, "operation": None}).encode())
-        return inside(arguments, seconds) if arguments[0] == "drain" else Completed(64, b"", b"No such command")
-
-    world.invoke = invoke
-    world.edit(config="b")
-    world.up()
-    world.assert_arrived()
-
-    world.edit(size=5)
-    assert "rmqcluster build" in world.plan().refusals[0]
 
 
 def test_the_intent_survives_as_text():

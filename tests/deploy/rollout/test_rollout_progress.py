@@ -77,7 +77,7 @@ def test_a_command_that_outlasts_its_limit_while_it_copies_is_run_again(monkeypa
                 raise PlatformUnavailable("it did not end within 3600 s")
             super()._rebalance()
 
-    monkeypatch.setattr("rmqcluster.deploy.rollout.loop.repeating", repeating)
+    monkeypatch.setattr("rmqcluster.deploy.rollout.executor.repeating", repeating)
     world = SlowSpread()
     world.edit(size=5)
     world.up()

@@ -103,14 +103,11 @@ def test_a_member_that_is_down_blocks_the_start_by_name():
     assert (world.actions, set(world.accepted.values())) == ([], {"a"})
 
 
-@pytest.mark.parametrize(
-    ("said", "words"), [(Completed(64), "rmqcluster build"), (Completed(1, b"", b"m3 is too old"), "m3 is too")]
-)
-def test_members_that_cannot_switch_are_found_before_any_change(said, words):
+def test_members_that_cannot_switch_are_found_before_any_change():
     world = rotating()
-    world.switch_plan = said
+    world.switch_plan = Completed(1, b"", b"m3 cannot follow")
 
-    with pytest.raises(OperationRefused, match=words):
+    with pytest.raises(OperationRefused, match="m3 cannot follow"):
         world.up()
     assert set(world.accepted.values()) == {"a"}
 

@@ -7,6 +7,8 @@ import pytest
 from rmqcluster.cluster.core.model import Policy
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
 from rmqcluster.cluster.status.model import Sources
+from rmqcluster.deploy.rollout import moves
+from rmqcluster.deploy.rollout.model import Deployment, Observed, Seat
 from rmqcluster.deploy.rollout.survey import survey_of
 from tests.support.builders.status_builder import BOOTING, A, B, C, coordinator, said, store, view
 
@@ -49,3 +51,26 @@ def test_a_full_queue_is_named_but_not_waited_for(kind, unsettled, full_queues):
     inspected = coordinator(QueueNote("a finding", kind=kind), whole=frozenset(f"i-{node}" for node in (A, B, C)))
     survey = survey_of(Sources(policy=Policy(), store=inspected))
     assert (survey.unsettled, survey.full_queues) == (unsettled, full_queues)
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_caught_up", "is_foreign"),
+    [
+        (None, True, True),
+        (NoteKind.SHORT, False, True),
+        (NoteKind.FULL, True, True),
+        (NoteKind.LEADERLESS, True, False),
+        (NoteKind.TROUBLE, True, False),
+        (None, False, False),
+    ],
+)
+def test_an_alarm_ends_the_wait_only_if_it_explains_all_the_trouble(kind, is_caught_up, is_foreign):
+    whole = frozenset(f"i-{node}" for node in (A, B, C) if is_caught_up)
+    notes = (QueueNote("a finding", kind=kind),) if kind else ()
+    announcements = {node: said(node, view(A, B, C, alarms=(f"disk {A}",))) for node in (A, B, C)}
+    announcements[A] = replace(announcements[A], notes=notes, whole=whole)
+    survey = survey_of(Sources(policy=Policy(), store=store(announcements)))
+    observed = Observed(Deployment(tuple(Seat(node, node, True, True, True) for node in (A, B, C))), survey)
+
+    assert moves.is_held_by_alarm(observed) == is_foreign
+    assert ("alarm" in moves.last_move(observed).why) == is_foreign

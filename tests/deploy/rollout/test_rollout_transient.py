@@ -7,7 +7,7 @@ import click
 import pytest
 
 from rmqcluster.cli.rollout import PlanOptions, agree
-from rmqcluster.deploy.rollout.loop import Rollout, Timer
+from rmqcluster.deploy.rollout.loop import NotReplicated, Rollout, Timer
 from rmqcluster.deploy.rollout.model import Consent
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.text import plan_text
@@ -135,3 +135,39 @@ def test_a_stop_of_the_cluster_counts_on_every_member():
     lines = Observer(edited(m1=waiting(a=1), m3=waiting(b=2))).stop_losses()
 
     assert [line.split(" loses")[0] for line in lines] == ["m3: / b", "m1: / a"]
+
+
+class Recovering(World):
+    """Its members count their transient messages again after a minute."""
+
+    def sleep(self, seconds):
+        super().sleep(seconds)
+        if self.now > 60:
+            self.transient = {}
+
+
+def test_a_member_that_cannot_count_is_waited_for_and_no_consumer_is_blamed():
+    world = edited(Recovering())
+    plan = world.plan()
+    world.transient["m2"] = None
+
+    world.up(plan)
+
+    world.assert_arrived()
+    assert "  m2 does not answer, so its transient messages cannot be counted" in world.said
+    assert "consumers" not in "".join(world.said)
+
+
+@pytest.mark.parametrize(("queues", "error"), [(waiting(late=7), OperationRefused), (None, NotReplicated)])
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_a_stopped_rollout_says_that_a_member_is_still_drained(queues, error, is_drained):
+    world = edited()
+    world.members["m2"].drained = is_drained
+    plan = world.plan()
+    world.transient["m2"] = queues
+
+    with pytest.raises(error) as stopped:
+        world.up(plan)
+
+    assert ("m2 stays drained" in str(stopped.value)) == ("revive rabbit@m2" in str(stopped.value)) == is_drained
+    assert world.restarted == []
