@@ -10,7 +10,7 @@ import secrets
 
 from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.keyring import keyring
-from rmqcluster.base.config.settings import MONITOR_USER as MONITOR_USER
+from rmqcluster.base.config.policy import MONITOR_USER as MONITOR_USER
 from rmqcluster.base.config.settings import Secret, Settings
 
 # The account must not be a `policymaker`, or its password could delete queues by a policy like {"expires": 500}.

@@ -6,6 +6,7 @@ Where a check takes `ask`, that returns the management API's answer for a path, 
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
+from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.base.commands import Advice, ToolCommand, with_names
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import Settings
@@ -76,7 +77,7 @@ def management_api(session: Session, view: StoreView | None) -> list[Finding]:
     client = ManagementClient(session.brokers[node], tls=management_endpoint(settings).tls, seconds=READ_SECONDS)
     ask = partial(get_with, [*monitor_logins(settings), *administrator_logins(settings)], client)
     try:
-        overview, has_statistics = statistics.read_despite_statistics(ask, STATISTICS_OVERVIEW)
+        overview, has_statistics = read_despite_statistics(ask, STATISTICS_OVERVIEW)
     except ApiClosed as error:
         return [Finding(MANAGEMENT, Level.WARN, f"{error.setting} closes that of {node}. {CONSEQUENCE}", error.fix)]
     except BrokerUnavailable as error:

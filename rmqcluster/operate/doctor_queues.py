@@ -4,9 +4,9 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 
 from rmqcluster.base.commands import Advice, ToolCommand, shell_word
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.base.text import listed
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.queue_problems import queue_rows
 from rmqcluster.errors import BrokerUnavailable

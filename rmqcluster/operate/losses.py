@@ -15,6 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from rmqcluster.base.amounts import plural
+from rmqcluster.base.text import listed
 from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.broker.replicas.recovery import UNLISTED_REPLICAS, queue_labels
 from rmqcluster.cluster.control import members
@@ -24,7 +25,6 @@ from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.status.format import in_full, shown
 from rmqcluster.cluster.status.queue_problems import queue_rows
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError

@@ -9,9 +9,8 @@ from dataclasses import dataclass
 
 from rmqcluster.base.commands import Command
 from rmqcluster.base.retry import Retry
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.erlang import asking, called, function, json_call
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.session import Session

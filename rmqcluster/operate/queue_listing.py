@@ -5,9 +5,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
+from rmqcluster.base.broker_statistics import read_despite_statistics, without_statistics
 from rmqcluster.broker.admin.listings import TOTAL_PATH
 from rmqcluster.broker.admin.logins import Logins, administrator_logins
-from rmqcluster.broker.admin.statistics import read_despite_statistics, without_statistics
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.status.queue_problems import PATH, Queue, queue_rows, queues_of

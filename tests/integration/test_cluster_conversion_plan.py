@@ -6,9 +6,9 @@ import pika
 import pytest
 
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.broker.version import find_scripts
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.cluster.core.versions import is_older
 from tests.support.common import wait_until
 

@@ -8,7 +8,7 @@ import subprocess
 import pika
 import pytest
 
-from rmqcluster.base.config.settings import MONITOR_USER
+from rmqcluster.base.config.policy import MONITOR_USER
 from tests.support.common import wait_until
 from tests.support.swarm.stack import POSTGRES, SERVE_SECONDS, SERVICES, Stack
 from tests.support.swarm.swarms import Swarm

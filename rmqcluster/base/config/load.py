@@ -15,18 +15,9 @@ from urllib.parse import unquote, urlsplit
 from rmqcluster.base.config import default_account, parse, table, variables
 from rmqcluster.base.config.accounts import AccountSettings, accounts_in, general
 from rmqcluster.base.config.container_setup import container_setup
-from rmqcluster.base.config.policy import Policy
+from rmqcluster.base.config.policy import MONITOR_USER, Policy
 from rmqcluster.base.config.secrets import read_secret_file
-from rmqcluster.base.config.settings import (
-    MONITOR_USER,
-    Account,
-    Paths,
-    RedisSettings,
-    Rights,
-    Secret,
-    Settings,
-    TlsSettings,
-)
+from rmqcluster.base.config.settings import Account, Paths, RedisSettings, Rights, Secret, Settings, TlsSettings
 from rmqcluster.base.config.sources import SHOWN_MAX, Reader
 from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError

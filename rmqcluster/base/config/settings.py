@@ -9,7 +9,6 @@ from typing import Any, Generic
 from rmqcluster.base.config import files, parse
 from rmqcluster.base.config.container_setup import ContainerSetup
 from rmqcluster.base.config.parse import Parser, T
-from rmqcluster.base.config.policy import MONITOR_USER as MONITOR_USER
 from rmqcluster.base.config.policy import Policy, Removal
 from rmqcluster.errors import ConfigurationError
 

@@ -9,10 +9,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.logins import administrator_logins
-from rmqcluster.broker.admin.statistics import read_despite_statistics
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.definitions.batches import batches
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX, completed

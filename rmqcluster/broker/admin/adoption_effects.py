@@ -8,12 +8,12 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
+from rmqcluster.base.text import listed
 from rmqcluster.broker.admin.policy_effects import Sections, lower_limits, other_changes, queue_limits
 from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing, routing, unknown_plugins
 from rmqcluster.broker.definitions.reading import identity, lacking_plugin
 from rmqcluster.broker.definitions.rows import essence, label
 from rmqcluster.broker.node.existing import ExistingCluster
-from rmqcluster.cluster.core.upkeep import listed
 
 CHECK = "check"  # it needs the operator's attention
 CHANGE = "change"  # the adoption changes it

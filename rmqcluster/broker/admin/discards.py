@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.admin.policy_effects import (
     DEAD_LETTERS,
     LowerLimit,
@@ -21,7 +21,6 @@ from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.policy_copies import is_policy
 from rmqcluster.broker.definitions.rows import Row
 from rmqcluster.broker.erlang import ON_NODES, as_json, function, json_call, quoted
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed, OperationRefused
 
 EXCLUSIVE_QUEUES = json_call(function("definitions/exclusive_queues"))

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Any
 
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.definitions.policy_resolver import PolicyRule, policy_rule, possible_policies
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.cluster.core.versions import is_older
 
 Row = Mapping[str, Any]

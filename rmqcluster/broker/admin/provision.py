@@ -26,20 +26,16 @@ from typing import Any
 from rmqcluster.base.config.applications import with_applications
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.config.signatures import signer
+from rmqcluster.base.text import listed
 from rmqcluster.broker.admin import discards, record_store
 from rmqcluster.broker.admin.application_choice import ApplicationChoice, from_request
 from rmqcluster.broker.admin.comparison_schedule import ComparisonSchedule
-from rmqcluster.broker.admin.definitions_comparison import Compared as Compared
-from rmqcluster.broker.admin.definitions_comparison import Complete as Complete
-from rmqcluster.broker.admin.definitions_comparison import compared as compared
-from rmqcluster.broker.admin.definitions_comparison import distrusted
-from rmqcluster.broker.admin.definitions_comparison import read_live as read_live
+from rmqcluster.broker.admin.definitions_comparison import Compared, Complete, compared, distrusted, read_live
 from rmqcluster.broker.admin.discards import QueueCounter
-from rmqcluster.broker.admin.row_writer import IMPORT_WORK_MAX as IMPORT_WORK_MAX
-from rmqcluster.broker.admin.row_writer import REMOVED_ROWS_MAX as REMOVED_ROWS_MAX
-from rmqcluster.broker.admin.row_writer import REMOVED_THINGS_MAX as REMOVED_THINGS_MAX
-from rmqcluster.broker.admin.row_writer import SETTLE_SECONDS as SETTLE_SECONDS
-from rmqcluster.broker.admin.row_writer import RowWriter, naming
+from rmqcluster.broker.admin.row_writer import (
+    RowWriter,
+    naming,
+)
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.definitions import applied, deliveries, leftovers, live, rows, task_rows, wanted_rows
 from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
@@ -51,7 +47,6 @@ from rmqcluster.broker.definitions.reading import Definitions, compacted
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.cluster.core.differences import MemberFiles, covered_parts, stamp_wanted
 from rmqcluster.cluster.core.queues.facts import QueueReport
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused
 
 COMPARE_SECONDS = 25.0  # between comparisons: while members change, queues are inspected far more often

@@ -7,15 +7,15 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from rmqcluster.base.config.settings import MONITOR_USER, Rights
-from rmqcluster.base.text import printable
+from rmqcluster.base.config.policy import MONITOR_USER
+from rmqcluster.base.config.settings import Rights
+from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.admin.definitions_comparison import Compared
 from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.comparison import Action, RowDifference
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.rows import SEALED, Row
 from rmqcluster.broker.erlang import as_json, function, json_call
-from rmqcluster.cluster.core.upkeep import listed
 
 SECONDS = 60.0  # the deadline for one expression
 # How long schedulers and workers keep their connections. They get their new passwords after the brokers, and a worker

@@ -1,7 +1,5 @@
 """The cure for hung statistics of the management API. `base/broker_statistics.py` reads the API in spite of them."""
 
-from rmqcluster.base.broker_statistics import read_despite_statistics as read_despite_statistics
-from rmqcluster.base.broker_statistics import without_statistics as without_statistics
 from rmqcluster.base.commands import ToolCommand
 
 # Both parts are temporary children, which their supervisors forget and cannot restart.

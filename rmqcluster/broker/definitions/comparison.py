@@ -16,7 +16,8 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Any
 
-from rmqcluster.base.config.settings import MONITOR_USER, Secret
+from rmqcluster.base.config.policy import MONITOR_USER
+from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.text import printable
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
 from rmqcluster.broker.definitions import hashing, policy_copies, rows, task_rows

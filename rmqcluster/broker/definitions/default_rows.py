@@ -6,7 +6,8 @@ record, and never count as leftovers.
 
 from collections.abc import Iterator
 
-from rmqcluster.base.config.settings import MONITOR_USER, Account
+from rmqcluster.base.config.policy import MONITOR_USER
+from rmqcluster.base.config.settings import Account
 from rmqcluster.broker.definitions import wanted_rows
 from rmqcluster.broker.definitions.desired import with_hash
 from rmqcluster.broker.definitions.rows import Row

@@ -19,7 +19,7 @@ from rmqcluster.broker.definitions.applied_applications import SealedPassword
 from rmqcluster.broker.definitions.reading import SHIPPED_VHOST, Definitions
 from rmqcluster.broker.definitions.rows import sealed
 from rmqcluster.broker.version import as_numbers
-from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT as DELIVERY_LIMIT  # means "unlimited"
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT  # means "unlimited"
 
 # The name of our policies, and of our global parameter, the cluster's record of its provisioning. That has the
 # fields "cluster_id", "stamp", "made", "covers" and "applied".

@@ -14,9 +14,9 @@ from pathlib import Path
 from rmqcluster.base.config import files, parse
 from rmqcluster.base.config.settings import Paths
 from rmqcluster.base.strict_json import parse_json
+from rmqcluster.base.text import listed as listed_names
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.hashing import IMPLIED_ALGORITHM, with_implied_algorithm
-from rmqcluster.cluster.core.upkeep import listed as listed_names
 from rmqcluster.errors import ConfigurationError
 
 SHIPPED_VHOST = "/fog"  # In the files that rmqcluster ships, this stands for the one that RMQCLUSTER_VHOST names.

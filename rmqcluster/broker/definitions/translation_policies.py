@@ -18,14 +18,13 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
+from rmqcluster.base.text import listed
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, ConcernKind, Row
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
-from rmqcluster.broker.definitions.name_patterns import exactly, fits, respared
-from rmqcluster.broker.definitions.name_patterns import sparing as sparing
+from rmqcluster.broker.definitions.name_patterns import exactly, fits, respared, sparing
 from rmqcluster.broker.definitions.policy_resolver import PolicyRule, policy_rule, possible_policies, unsupported_keys
 from rmqcluster.broker.definitions.support import MIRRORING
 from rmqcluster.broker.definitions.translation import REJECT, REJECT_DLX
-from rmqcluster.cluster.core.upkeep import listed
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.cluster.core.versions import is_older
 
 PREFIX = "rmqcluster-quorum"  # how the names of all added policies begin

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import listed
 from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.broker.replicas import broker_parts, disks, federation, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
@@ -21,7 +22,6 @@ from rmqcluster.cluster.core.queues import churn, facts, growth
 from rmqcluster.cluster.core.queues.copies import CopyHistory
 from rmqcluster.cluster.core.queues.facts import Move, QueueFacts, QueueHistory, QueueKind, QueueReport, ReplicaName
 from rmqcluster.cluster.core.queues.pacing import CopyTurns
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
 T = TypeVar("T")

@@ -6,12 +6,12 @@ A *part* is something within a broker that can fail by itself, such as a virtual
 import time
 from collections.abc import Callable, Sequence
 
+from rmqcluster.base.text import listed
 from rmqcluster.broker.replicas import broker_parts
 from rmqcluster.broker.replicas.commands import Tools
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.core.repairs import Diagnosis
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
 STAYS_UP_SECONDS = 3.0  # the pause before the check: a part that crashes again usually does so at once

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import listed
 from rmqcluster.broker.erlang import as_json, called, function, json_call
 from rmqcluster.broker.replicas import federation, inspection
 from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS, Replicas
@@ -14,7 +15,6 @@ from rmqcluster.cluster.core.placement import Steps
 from rmqcluster.cluster.core.queues import copies, facts, growth
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.stop_costs import Stop
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 
 STALL_SECONDS = 90.0  # Give up after this long without any change in the queues that have to move.

@@ -19,11 +19,10 @@ from typing import Any
 import click
 
 from rmqcluster.base.amounts import quantity
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.session import echo_json, echo_result, json_option, target_options, warn
 from rmqcluster.cli.terminal import ended_in_order
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed, ExitCode
 from rmqcluster.operate.messages import files
 from rmqcluster.operate.messages.files import Ask

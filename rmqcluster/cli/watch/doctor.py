@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.base.commands import STATUS, Advice, Here, from_member
 from rmqcluster.base.config import env_file, files
 from rmqcluster.base.config.applications import received, with_applications
 from rmqcluster.base.steps import split_steps, step_lines
 from rmqcluster.broker.admin.logins import administrator_logins
-from rmqcluster.broker.admin.statistics import read_despite_statistics
 from rmqcluster.cli.forwarding import command_line
 from rmqcluster.cli.session import Session, command_options, echo_json
 from rmqcluster.cli.terminal import ended_in_order, fitted, say

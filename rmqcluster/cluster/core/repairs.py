@@ -19,6 +19,7 @@ from rmqcluster.base.commands import (
     with_names,
 )
 from rmqcluster.base.steps import steps
+from rmqcluster.base.text import listed
 from rmqcluster.cluster.core import evidence, upkeep
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
@@ -173,7 +174,7 @@ class Diagnosis:
     has_rested: bool  # every earlier try is at least `RETRY_SECONDS` old
 
     def __str__(self) -> str:
-        names = upkeep.listed(self.labels)
+        names = listed(self.labels)
         shown = names if len(names) <= LIST_CHARACTERS else f"{names[: LIST_CHARACTERS - 3]}..."
         return f"{self.repair.fault}: {shown}"
 

@@ -7,7 +7,7 @@ have disk space for it. A *long action* is one that runs beside the supervisor's
 
 from dataclasses import replace
 
-from rmqcluster.base.text import listed as listed  # earlier releases have it here
+from rmqcluster.base.text import listed
 from rmqcluster.cluster.core import evidence, generations, limping
 from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView

@@ -7,9 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from rmqcluster.base.text import rounded
+from rmqcluster.base.text import listed, rounded
 from rmqcluster.cluster.core.queues.on_purpose import is_classic_on_purpose
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.status.format import short_name
 from rmqcluster.errors import BrokerUnavailable
 

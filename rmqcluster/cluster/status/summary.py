@@ -12,9 +12,9 @@ from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import in_words
 from rmqcluster.cluster.core.records import Moved
 from rmqcluster.cluster.core.remarks import NoteKind
-from rmqcluster.cluster.status import absence as absence
-from rmqcluster.cluster.status import checks as checks
 from rmqcluster.cluster.status import (
+    absence,
+    checks,
     disks,
     expiry,
     links,

@@ -11,7 +11,7 @@ from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions import large_parameters
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import omits_internal_exchanges
-from rmqcluster.broker.definitions.rows import SECTIONS as SECTIONS
+from rmqcluster.broker.definitions.rows import SECTIONS
 from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME
 from rmqcluster.operate.backup.exact import RING
 

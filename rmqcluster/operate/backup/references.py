@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from rmqcluster.broker.definitions.reading import BUILT_IN
-from rmqcluster.operate.backup.contents import SECTIONS, Inventory, Row
+from rmqcluster.broker.definitions.rows import SECTIONS
+from rmqcluster.operate.backup.contents import Inventory, Row
 
 _KINDS = {"users": "user", "vhosts": "vhost", "exchanges": "exchange", "queues": "queue"}
 

@@ -14,9 +14,8 @@ from collections.abc import Callable, Mapping, Sequence
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import CONVERT, STATUS
 from rmqcluster.base.retry import Retry
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.node.conversion_steps import ConversionSteps, StepFailed
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused, RmqclusterError
 from rmqcluster.operate.conversion import survey
 from rmqcluster.operate.transfer.link import TransferFailed

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 
 from rmqcluster.base.commands import STATUS, Command, from_member
+from rmqcluster.base.text import listed
 from rmqcluster.broker.definitions.conversion import (
     CLASSIC,
     QUORUM,
@@ -29,7 +30,6 @@ from rmqcluster.broker.definitions.translation import observed, quorum_arguments
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE, UNKNOWN_DISK_REMEDY
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.core.versions import NEWEST_FENCED, is_older, series
 from rmqcluster.operate.conversion import queues
 from rmqcluster.operate.conversion.facts import ConversionFacts, VhostFacts

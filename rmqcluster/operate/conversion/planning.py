@@ -7,12 +7,11 @@ finds about disconnecting the clients.
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
 from rmqcluster.broker.definitions.mistakes import is_queue_argument
 from rmqcluster.broker.definitions.reading import load
 from rmqcluster.cluster.control import members
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
 from rmqcluster.operate.conversion import facts as conversion_facts

@@ -12,6 +12,7 @@ from functools import partial
 
 from rmqcluster.base.commands import CONVERT, STATUS
 from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import listed
 from rmqcluster.broker.definitions.conversion import ConversionPlan
 from rmqcluster.broker.node.conversion_steps import ConversionSteps
 from rmqcluster.cluster.control import guards
@@ -19,7 +20,6 @@ from rmqcluster.cluster.control.request import refuse
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, RmqclusterError
 from rmqcluster.operate.broker_choice import rows_as_administrator

@@ -14,11 +14,11 @@ from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import listed
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, ConversionPlan
 from rmqcluster.broker.node.conversion_steps import ConversionSteps, VhostSurvey
 from rmqcluster.cluster.control import members
 from rmqcluster.cluster.core.model import StoreView
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.broker_choice import evaluator, preferring
 from rmqcluster.operate.session import Session

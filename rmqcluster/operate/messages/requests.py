@@ -16,8 +16,8 @@ from typing import Any, Protocol
 from rmqcluster.base.commands import Command, ToolCommand, shell_word
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named

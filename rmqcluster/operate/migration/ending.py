@@ -10,10 +10,9 @@ from typing import Any
 
 from rmqcluster.base.commands import MIGRATE, shell_word
 from rmqcluster.base.retry import Retry
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.broker.http import STATISTICS_SECONDS
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, WrongArgument
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.journal import Migration

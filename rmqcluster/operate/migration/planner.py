@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions import exchange_types, rows
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.desired import PARAMETER
@@ -20,7 +20,6 @@ from rmqcluster.broker.definitions.reading import BUILT_IN, lacking_plugin
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.helpers import MIGRATION_ACCOUNT
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.conversion import planner as conversion_planner

@@ -9,13 +9,13 @@ policies. Nothing here contacts a broker.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from rmqcluster.base.text import listed
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.name_patterns import exactly, fits, sparing
 from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.broker.definitions.rows import digest
 from rmqcluster.broker.definitions.support import MIRRORING, Target
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.core.versions import is_older
 
 # A policy that has one of these keys applies only to classic queues.

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from functools import cache
 
 from rmqcluster.base.commands import Command
+from rmqcluster.base.text import listed
 from rmqcluster.broker.definitions import translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.policy_resolver import merged
@@ -20,7 +21,6 @@ from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.broker.definitions.support import Target
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.helpers import PREFIX
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.operate.conversion import queues as conversion_queues
 from rmqcluster.operate.conversion.facts import ConversionFacts

@@ -13,7 +13,7 @@ from typing import Any
 from rmqcluster.base.commands import MIGRATE
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import Signer, signer
-from rmqcluster.base.text import Say, printable
+from rmqcluster.base.text import Say, listed, printable
 from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.broker.definitions.export import BYTES_MAX
 from rmqcluster.broker.http import ManagementClient
@@ -21,7 +21,6 @@ from rmqcluster.cluster.control import guards
 from rmqcluster.cluster.control.request import refuse
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.helpers import MIGRATION
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, WrongArgument
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.command_record import CommandRecord

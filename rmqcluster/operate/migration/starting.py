@@ -13,10 +13,10 @@ from typing import Any
 from rmqcluster.base.commands import MIGRATE, STATUS
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.retry import Retry
+from rmqcluster.base.text import listed
 from rmqcluster.broker.admin.admin_api import AdminApi
 from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.cluster.control.request import refuse
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError
 from rmqcluster.operate.migration import addresses, journal
 from rmqcluster.operate.migration.journal import Migration

@@ -10,12 +10,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
 from operator import itemgetter
 
+from rmqcluster.base.text import listed
 from rmqcluster.broker.definitions import exchange_types
 from rmqcluster.broker.definitions.conversion import Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing
 from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.cluster.core.queues.helpers import MIGRATION_ACCOUNT
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.operate.conversion.facts import ConversionFacts
 from rmqcluster.operate.migration.source import SourceFacts

@@ -14,10 +14,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions.patterns import pattern_matches
 from rmqcluster.cluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.operate.transfer.content import RawMessage, split_fields, split_properties
 
 DEFAULT_EXCHANGE = "amq.default"  # the name by which permissions refer to the default exchange

@@ -7,9 +7,10 @@ that is on Khepri and has a suitable version of RabbitMQ, and not during an adop
 
 from collections.abc import Callable, Iterator
 
+from rmqcluster.base.config.policy import Removal
 from rmqcluster.cluster.core import evidence
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
-from rmqcluster.cluster.core.queues.temporary import JanitorNote, Removal
+from rmqcluster.cluster.core.queues.temporary import JanitorNote
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.versions import KHEPRI, can_run_janitor
 from rmqcluster.errors import CommandFailed

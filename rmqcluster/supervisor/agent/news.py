@@ -6,13 +6,13 @@ Actions record themselves, so these problems would otherwise be missing from the
 from collections.abc import Callable, Iterator
 from uuid import uuid4
 
+from rmqcluster.base.text import listed
 from rmqcluster.cluster.core import limping, upkeep
 from rmqcluster.cluster.core.disk import DiskState
 from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.model import Decision, Observation
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code, HoldKind
-from rmqcluster.cluster.core.upkeep import listed
 from rmqcluster.supervisor.agent.journal import Journal
 
 # A slow disk is reported again only after this long without slowness, because a disk near the threshold is slow

@@ -5,6 +5,7 @@ They are pure. `OperationRunner` gives them a fresh inspection of the queues (`r
 obstacle may go away by itself while the operation still has time.
 """
 
+from rmqcluster.base.text import listed
 from rmqcluster.cluster.core import evidence, renewal, upkeep
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.cluster.core.operations import CATCH_UP_SECONDS, Operation, OperationKind, patience_seconds
@@ -45,7 +46,7 @@ def check_spared(node: str, report: QueueReport, operation: Operation, o: Observ
     critical = critical_without(report, node)
     if not critical:
         return
-    queues = upkeep.listed(critical)
+    queues = listed(critical)
     if is_young(operation, o) and not critical_without(report, node, in_the_end=True):
         raise NotYet(f"it waits for other replicas of {queues} to catch up")
     raise OperationRefused(f"without {node} no majority is left for {queues}: bring replicas back")

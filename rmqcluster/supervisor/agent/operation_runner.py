@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from rmqcluster.base.text import listed
 from rmqcluster.cluster.core import operations, placement, repairs, stop_costs, upkeep
 from rmqcluster.cluster.core.actions import (
     ClaimGrowth,
@@ -239,7 +240,7 @@ class OperationRunner:
         if seconds_left > 0:
             self._commands.prepare_stop(seconds_left)
         if cost:
-            raise CommandFailed(f"needed by {upkeep.listed(cost.labels)}")
+            raise CommandFailed(f"needed by {listed(cost.labels)}")
         self._memory.stop_prepared = True
         return ""
 
@@ -269,7 +270,7 @@ class OperationRunner:
             raise
         if unmoved_streams:
             consequence = "Their stream publishers cannot connect until it is stopped or revived"
-            streams = upkeep.listed(unmoved_streams)
+            streams = listed(unmoved_streams)
             return f"{self._me} is in maintenance, but the leaders of {streams} did not move. {consequence}"
         return f"{self._me} is in maintenance: no client, no leader"
 
@@ -354,7 +355,7 @@ class OperationRunner:
         checks.check_spared(node, report, operation, observation)
         only_copies = () if operation.consent else queue_facts.lost_with(report, node)
         if only_copies:
-            raise OperationRefused(f"{node} holds the only copy of {upkeep.listed(only_copies)}")
+            raise OperationRefused(f"{node} holds the only copy of {listed(only_copies)}")
         self._still_mine(act, observation)
         if node in report.members or any(stray == node for _, stray in queue_facts.strays(report)):
             self._commands.forget(node)
@@ -386,7 +387,7 @@ class OperationRunner:
             self._finish_forgetting(act, observation, report)
         elif listing_queues:
             raise OperationRefused(
-                f"{subject} is still a replica of {upkeep.listed(listing_queues)}: its old self is removed first"
+                f"{subject} is still a replica of {listed(listing_queues)}: its old self is removed first"
             )
         return self._admit_subject(act.operation)
 
@@ -395,7 +396,7 @@ class OperationRunner:
         subject = act.operation.subject
         with_replica = (queue for queue in report.queues if queue.is_replicated and subject in queue.members)
         if leaderless := tuple(sorted(queue.label for queue in with_replica if queue.leader not in report.members)):
-            obstacle = f"{subject} is still a replica of {upkeep.listed(leaderless)}, which no member leads"
+            obstacle = f"{subject} is still a replica of {listed(leaderless)}, which no member leads"
             without_majority = queue_facts.critical_without(report, subject, in_the_end=True)
             is_hopeless = without_majority or queue_facts.dies_with(report, subject)
             if checks.is_young(act.operation, observation) and not is_hopeless:
@@ -461,14 +462,14 @@ class OperationRunner:
     def _repair_streams(self, act: Perform, observation: Observation) -> str:
         diagnosis, report = self._begin_repair(act, observation)
         self._commands.repair_streams(report)
-        streams = upkeep.listed(diagnosis.labels)
+        streams = listed(diagnosis.labels)
         return f"the stream coordinator has another leader, and the replicas of {streams} run again"
 
     def _restart_parts(self, act: Perform, observation: Observation) -> str:
         """Start the listeners, replicas, vhosts or plugins that the diagnosis found stopped."""
         diagnosis, _ = self._begin_repair(act, observation)
         self._commands.restart_parts(diagnosis.parts)
-        return f"started again: {upkeep.listed(diagnosis.labels)}"
+        return f"started again: {listed(diagnosis.labels)}"
 
     def _rebuild_replica(self, act: Perform, observation: Observation) -> str:
         diagnosis, _ = self._begin_repair(act, observation)
@@ -527,9 +528,9 @@ class OperationRunner:
         cluster_id = recovered_id(act.operation)
         marker = Marker(cluster_id, Stage.MEMBER, observation.disk.epoch_high, self._host, members=(self._me,))
         self._volume.write_marker(replace(marker, adopting=observation.disk.adopting))
-        caveat = f"; no leader yet for {upkeep.listed(leaderless)}" if leaderless else ""
+        caveat = f"; no leader yet for {listed(leaderless)}" if leaderless else ""
         if self._memory.unlisted_replicas:
-            queues = upkeep.listed(tuple(sorted(self._memory.unlisted_replicas)), UNLISTED_NAMED_MAX)
+            queues = listed(tuple(sorted(self._memory.unlisted_replicas)), UNLISTED_NAMED_MAX)
             caveat += f"; these continue from a replica that may be OLD, and may deliver old messages again: {queues}"
         self._memory.unlisted_replicas = frozenset()
         return f"{self._me} continues alone as cluster {cluster_id[:8]}{caveat}"

@@ -44,10 +44,11 @@ from rmqcluster.base.process.notify import NotifySocket, ServiceManager
 from rmqcluster.base.process.privileges import BROKER_USER, confine, step_down
 from rmqcluster.base.process.reserve import raise_limit
 from rmqcluster.base.process.signals import Wakeup
+from rmqcluster.broker.admin.definitions_comparison import Complete
 from rmqcluster.broker.admin.life import signs_of_life
 from rmqcluster.broker.admin.login_check import LoginChecker
 from rmqcluster.broker.admin.management import ManagementApi
-from rmqcluster.broker.admin.provision import Complete, Provisioner
+from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf import generated, operator_files, review
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import management_endpoint

@@ -12,6 +12,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import signer
 from rmqcluster.broker.admin import comparison_schedule, provision
 from rmqcluster.broker.admin.provision import Provisioner
+from rmqcluster.broker.admin.row_writer import SETTLE_SECONDS
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import applied, large_parameters, reading
 from rmqcluster.broker.definitions.desired import wanted_stamp
@@ -444,7 +445,7 @@ def test_an_import_is_awaited_for_as_long_as_queues_appear():
         DEFINITIONS,
         broker,
         sleep=lambda _: broker.put("queues", **coming.pop()),
-        monotonic=lambda: len(broker.of("queues")) * provision.SETTLE_SECONDS / 2,
+        monotonic=lambda: len(broker.of("queues")) * SETTLE_SECONDS / 2,
     ).provision("c1")
     assert (coming, broker.ours["cluster_id"]) == ([], "c1")
 

@@ -5,9 +5,9 @@ import pytest
 from rmqcluster.broker.admin import discards
 from rmqcluster.broker.admin.discards import CountedMessages, QueueCounter
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.rows import key
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.errors import CommandFailed
 
 FULL = CountedMessages(messages=300, limited=300, size_bytes=3000)

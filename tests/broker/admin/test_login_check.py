@@ -2,7 +2,8 @@
 
 import pytest
 
-from rmqcluster.base.config.settings import MONITOR_USER, Account, Rights, Secret, Settings, TlsMode, TlsSettings
+from rmqcluster.base.config.policy import MONITOR_USER
+from rmqcluster.base.config.settings import Account, Rights, Secret, Settings, TlsMode, TlsSettings
 from rmqcluster.broker.account import monitor_password, password_hash
 from rmqcluster.broker.admin import login_check
 from rmqcluster.broker.admin.amqp_login import LoginResult

@@ -14,7 +14,8 @@ import pytest
 
 from rmqcluster.base.config.settings import Account, Rights, Secret
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
-from rmqcluster.broker.admin.provision import Provisioner, read_live
+from rmqcluster.broker.admin.definitions_comparison import read_live
+from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf import limits
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import large_parameters, live

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
 from rmqcluster.broker.http import api_path
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from tests.operate.conversion.routing_rig import member, vhost  # noqa: F401 - fixtures
 from tests.support.common import wait_until
 

@@ -5,8 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from rmqcluster.base.config.policy import Removal
 from rmqcluster.cluster.core.model import Purpose
-from rmqcluster.cluster.core.queues.temporary import JanitorNote, Removal
+from rmqcluster.cluster.core.queues.temporary import JanitorNote
 from rmqcluster.errors import CommandFailed
 from rmqcluster.supervisor.agent.janitor_watch import FOLLOW_UP_SECONDS, RENEW_SECONDS, RETRY_SECONDS, JanitorWatch
 from tests.support.builders.rule_builder import DATA, READY, STARTING, TOGETHER, broker, committed, observe

@@ -3,7 +3,7 @@
 import re
 
 from rmqcluster.broker.definitions.conversion import WantedQueue
-from rmqcluster.broker.definitions.desired import DELIVERY_LIMIT
+from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts, VhostFacts
 from rmqcluster.operate.conversion.planner import decide
 

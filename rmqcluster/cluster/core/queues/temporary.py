@@ -5,8 +5,6 @@ RabbitMQ 4.2 and newer leave those queues in place, where they block their clien
 
 from dataclasses import dataclass
 
-from rmqcluster.base.config.policy import Removal as Removal
-
 SETTING = "RMQCLUSTER_REMOVE_TEMPORARY_QUEUES"
 
 
