@@ -24,7 +24,7 @@ from rmqcluster.cluster.rules.engine import Rule
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES, SUCCESSORS
 from rmqcluster.cluster.status.model import MemberStatus, OperationStatus, Status, Verdict
 from rmqcluster.cluster.store.keys import KEYS, rights
-from rmqcluster.deploy.hosts.redis_repair import REPAIR
+from rmqcluster.deploy.hosts.redis_service import REPAIR
 from rmqcluster.supervisor.api import metrics
 from rmqcluster.supervisor.api.routes import TABLE as ROUTES
 from rmqcluster.tasks.scheduling import metrics as task_metrics

@@ -5,6 +5,7 @@ confirmed and registered with a heartbeat. Then, unless the caller skips this, t
 in to each broker, which is possible once accounts and topology are provisioned.
 """
 
+import os
 import time
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -12,18 +13,22 @@ from pathlib import Path
 from typing import Any
 
 from rmqcluster.base.commands import DemoCommand, from_member
+from rmqcluster.base.config.keyring import keyring
+from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Secret, TlsMode, TlsSettings
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import Say
 from rmqcluster.broker.conf.endpoints import https
 from rmqcluster.broker.definitions.desired import PARAMETER
+from rmqcluster.broker.erlang import json_answer
 from rmqcluster.broker.http import ApiClosed, ManagementClient
+from rmqcluster.broker.node.remote import Remote
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
 from rmqcluster.deploy.demo import layout
-from rmqcluster.deploy.demo.stamp import has_stamp
+from rmqcluster.deploy.demo.node import environment
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
 from rmqcluster.deploy.rollout.survey import progress_in
-from rmqcluster.errors import BrokerUnavailable, MemberHeld, NotRunning
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, MemberHeld, NotRunning
 
 ANSWER_SECONDS = 2.0
 POLL_SECONDS = 0.15
@@ -33,6 +38,8 @@ EXITED = "its supervisor exited"
 # The fields of a member's status that become true as it comes up, each with the text that is shown for it.
 PROGRESS = {"running": "broker running", "mutual": "confirmed by its peers", "registered": "registered in Redis"}
 CHATTER = (" [info] ", " [notice] ", " [debug] ")  # the levels of the broker's routine log lines
+STAMP_SECONDS = 10.0
+_HAS_STAMP = json_answer(f"rabbit_runtime_parameters:value_global('{PARAMETER}') =/= not_found")
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +91,7 @@ def lets_admin_in(state: DemoState, node: NodeState) -> bool:
         return any(row.get("name") == PARAMETER for row in client.rows("/api/global-parameters"))
     except BrokerUnavailable as error:
         is_closed = isinstance(error, ApiClosed) or isinstance(error.__cause__, ConnectionRefusedError)
-        return is_closed and has_stamp(state, node)
+        return is_closed and _has_stamp(state, node)
 
 
 def await_members(
@@ -204,3 +211,16 @@ def _get(client: ManagementClient, path: str, also_accept: int = 200) -> Any:
         return client.get(path, also_accept)
     except BrokerUnavailable:
         return None
+
+
+def _has_stamp(demo: DemoState, node: NodeState) -> bool:
+    """Tell whether this member's broker has the stamp, which provisioning writes last. False if it does not answer.
+
+    It asks over Erlang distribution, for a member whose management API is closed.
+    """
+    settings = load(environment(demo, node), None, role="client")
+    cookie = keyring(settings).own or settings.cookie
+    try:
+        return Remote(settings, os.environ, [cookie]).read(node.name, cookie, _HAS_STAMP, STAMP_SECONDS) is True
+    except CommandFailed:
+        return False

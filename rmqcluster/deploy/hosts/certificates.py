@@ -11,7 +11,7 @@ from rmqcluster.base.commands import DOWN_UP
 from rmqcluster.base.config.public_certificate import usable_names
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.deploy.hosts import layout
-from rmqcluster.deploy.hosts.facts import HostFacts, digest
+from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.project import HostsProject, host_of
 from rmqcluster.deploy.pki import provided
@@ -153,3 +153,23 @@ def _distrust(project: HostsProject) -> ConfigurationError:
         f"the members trust a CA that is not in {directory}. Copy that directory from where they were last deployed "
         f"or, if the CA is your own, keep it in {provided.CA}. If it is lost, accept an outage and a new CA:  {DOWN_UP}"
     )
+
+
+def renewed_files(host: HostFacts, wanted: FileSet) -> dict[str, bytes]:
+    """Return those of the `wanted` files that merely renew a certificate of this host's running member.
+
+    It can take them without a restart, because they have no new name, and the trusted CAs stay the same.
+    """
+    if not host.member.runs or host.has_expired_certificate or host.files.get(layout.CA) != wanted.get(layout.CA):
+        return {}
+    names = {layout.CERTIFICATE, layout.PUBLIC_CERTIFICATE} & host.files.keys() & wanted.keys()
+    changed = sorted(name for name in names - {*host.edited_files} if host.files[name] != wanted[name])
+    return {name: wanted[name] for name in changed if _is_renewal(name, host.files[name], wanted[name])}
+
+
+def _is_renewal(file: str, before: bytes, after: bytes) -> bool:
+    from rmqcluster.deploy.pki.contents import alternative_names  # the hosts have no `cryptography`
+
+    if file == layout.PUBLIC_CERTIFICATE:  # its names are in the broker's configuration
+        return alternative_names(before) == alternative_names(after)
+    return alternative_names(before) >= alternative_names(after)  # it may still name a host that its member has left

@@ -1,11 +1,16 @@
-"""Brings a member's data and cookie to where new settings expect them, on the same host."""
+"""A host's part in moving a member's data: to another directory of its own, or to and from another host."""
 
 import os
 import shutil
+import subprocess
+import sys
+import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+import rmqcluster
 from rmqcluster.base.amounts import mebibytes
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config import table
@@ -13,18 +18,22 @@ from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process import programs
 from rmqcluster.base.process.privileges import BROKER_USER
+from rmqcluster.deploy import remote
+from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.relocation import mirror
 from rmqcluster.deploy.relocation.copies import SPARE_SHARE
 from rmqcluster.deploy.relocation.data_directory import MARK, DataDirectory
+from rmqcluster.deploy.relocation.transfer import MoveProgress, MoveRequest
 
 # The member's unit hides these directories, or makes them read-only.
 PROTECTED = ("/home", "/root", "/run/user", "/usr", "/boot", "/efi", "/etc")
 TEST_SECONDS = 10.0
+TAIL_BYTES = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class DataMove:
-    """The way from a member's `present` settings to the `wanted` ones, which may be the same.
+    """The way from a member's `present` settings to the `wanted` ones, which may be the same, on one host.
 
     `owner` has the ids of the broker's user and group.
     """
@@ -121,3 +130,38 @@ class DataMove:
 def _is_vacant(directory: Path) -> bool:
     """Tell whether a directory is missing, or as empty as a new file system."""
     return not directory.exists() or all(path.name == "lost+found" for path in directory.iterdir())
+
+
+class TransferProcess(ExitStack):
+    """The job of a move between hosts, for the member with these settings and as `owner`. Closing it kills the job."""
+
+    def __init__(self, settings: Settings, owner: tuple[int, int], request: MoveRequest) -> None:
+        super().__init__()
+        identity = {
+            table.NODENAME.name: settings.node,
+            table.MNESIA_BASE.name: str(settings.paths.mnesia_base),
+            table.BROKER_HOME.name: str(settings.paths.home),
+        }
+        user, group = owner
+        is_other_user = user != os.getuid()
+        self._output = self.enter_context(tempfile.TemporaryFile())  # noqa: SIM115 - closed with this stack
+        self._process = self.enter_context(
+            subprocess.Popen(
+                [sys.executable, "-s", "-P", *remote.job_arguments(replace(request, identity=identity))],
+                env={**layout.ENVIRONMENT, "PYTHONPATH": str(Path(rmqcluster.__file__).parents[1])},
+                cwd="/",
+                stdin=subprocess.DEVNULL,
+                stdout=self._output,
+                stderr=self._output,
+                user=user,
+                group=group,
+                extra_groups=os.getgrouplist(BROKER_USER, group) if is_other_user else None,
+            )
+        )
+        self.callback(self._process.kill)
+
+    def progress(self) -> MoveProgress:
+        code = self._process.poll()
+        descriptor = self._output.fileno()
+        tail = os.pread(descriptor, TAIL_BYTES, max(0, os.fstat(descriptor).st_size - TAIL_BYTES))
+        return MoveProgress(code, tail.decode(errors="replace").strip().rpartition("\n")[2])

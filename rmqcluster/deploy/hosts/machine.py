@@ -34,14 +34,12 @@ from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.unclean_stop import UncleanMark
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cluster.core.disk import Disk
-from rmqcluster.deploy.hosts import alias_service, aliases, layout
-from rmqcluster.deploy.hosts.data_move import DataMove
+from rmqcluster.deploy.hosts import aliases, layout
+from rmqcluster.deploy.hosts.data_move import DataMove, TransferProcess
 from rmqcluster.deploy.hosts.facts import FileSet, digest, identity_in
 from rmqcluster.deploy.hosts.layout import ManagedFile
-from rmqcluster.deploy.hosts.network_requests import CONNECT_SECONDS as CONNECT_SECONDS
-from rmqcluster.deploy.hosts.network_requests import NetworkRequests
+from rmqcluster.deploy.hosts.network import NetworkRequests, alias_files, prefers_hosts_file
 from rmqcluster.deploy.hosts.systemd import Systemd
-from rmqcluster.deploy.hosts.transfer_process import TransferProcess
 from rmqcluster.deploy.relocation import handover
 from rmqcluster.deploy.relocation.copies import Role
 from rmqcluster.deploy.relocation.data_directory import MARK
@@ -158,11 +156,11 @@ class Machine(NetworkRequests):
     def takes_aliases(self) -> bool:
         """Tell whether a line in the hosts file can decide what a name means here."""
         nsswitch = (self._content(layout.NSSWITCH) or b"").decode(errors="replace")
-        return alias_service.prefers_hosts_file(nsswitch) and os.access(self._path(layout.HOSTS_FILE), os.W_OK)
+        return prefers_hosts_file(nsswitch) and os.access(self._path(layout.HOSTS_FILE), os.W_OK)
 
     def set_aliases(self, addresses: Mapping[str, Sequence[str]]) -> None:
         """Give the names of moved members these addresses, also after a reboot, and drop all other aliases."""
-        files = alias_service.files_for(addresses, sys.executable)
+        files = alias_files(addresses, sys.executable)
         if not files and not self._read(layout.ALIAS_FILES):
             return
         aliases_file = layout.ALIAS_FILES[layout.ALIASES].path

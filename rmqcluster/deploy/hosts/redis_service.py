@@ -11,7 +11,6 @@ from rmqcluster.base.config import table
 from rmqcluster.cluster.store.keys import rights
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
-from rmqcluster.deploy.hosts.redis_repair import REPAIR
 
 NAME = "Redis service"  # in a plan; no host can have this name
 USER = "rmqcluster"
@@ -42,6 +41,17 @@ ProtectSystem=strict
 [Install]
 WantedBy=multi-user.target
 """
+# These shell commands let a Redis of ours start after a torn write, which it would otherwise refuse for ever. They run
+# in its data directory, and keep the damaged files beside the repaired ones. Whatever is cut off is disposable: the
+# members notice an older or empty Redis, and fill it again. `image/redis-start.sh` has a generated copy.
+REPAIR = """\
+manifest=appendonlydir/appendonly.aof.manifest
+is_sound() { grep -q '^file ' $manifest && redis-check-aof $manifest; }
+if [ -e $manifest ] && command -v redis-check-aof >/dev/null && ! is_sound; then
+  rm -rf appendonlydir.damaged
+  cp -a appendonlydir appendonlydir.damaged || true
+  echo y | redis-check-aof --fix $manifest && is_sound || rm -r appendonlydir
+fi"""
 
 
 def client_settings(*, uses_tls: bool) -> dict[str, str]:

@@ -9,11 +9,10 @@ from rmqcluster.base.config.accounts import general
 from rmqcluster.base.config.applications import is_application_variable
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.deploy.hosts import layout, redis_service, release
-from rmqcluster.deploy.hosts.certificates import IssuedCertificates
+from rmqcluster.deploy.hosts.certificates import IssuedCertificates, renewed_files
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
 from rmqcluster.deploy.hosts.project import HostsProject
 from rmqcluster.deploy.hosts.release import PackedRelease
-from rmqcluster.deploy.hosts.renewals import renewed_files
 from rmqcluster.deploy.hosts.systemd import waiting_for_mount
 from rmqcluster.deploy.rollout.files import file_differences, setting_differences
 from rmqcluster.deploy.rollout.rotation import AUTHORITY, CERTIFICATES, group_of

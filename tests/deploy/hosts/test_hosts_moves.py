@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from rmqcluster.broker.node.move_mark import MoveMark
-from rmqcluster.deploy.hosts import alias_service, aliases, layout, preflight
+from rmqcluster.deploy.hosts import aliases, layout, network, preflight
 from rmqcluster.deploy.hosts.project import members
 from rmqcluster.errors import CommandFailed
 from tests.deploy.hosts.mock_hosts import HOSTS, REDIS, THREE, serving
@@ -168,4 +168,4 @@ def test_an_alias_is_the_only_line_with_its_name_and_can_be_undone(text):
     ],
 )
 def test_the_order_of_name_lookups(line, expected):
-    assert alias_service.prefers_hosts_file(f"passwd: files\n{line}\n") is expected
+    assert network.prefers_hosts_file(f"passwd: files\n{line}\n") is expected

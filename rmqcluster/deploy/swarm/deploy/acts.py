@@ -1,6 +1,7 @@
 """Removes a stack, or its volumes. The functions report each step; asking for confirmation is left to the caller."""
 
-from collections.abc import Callable, Collection, Iterable
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 
 from rmqcluster.base.commands import DOWN
@@ -8,16 +9,25 @@ from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.deploy import drain
-from rmqcluster.deploy.swarm.deploy.stop_limits import StopLimits
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.deploy.swarm.facts import ROLE_LABEL, STACK_LABEL, WORKER_ROLE, InUse, Missing
+from rmqcluster.deploy.swarm.facts import (
+    MEMBERS,
+    ROLE_LABEL,
+    STACK_LABEL,
+    WORKER_ROLE,
+    InUse,
+    Missing,
+    Service,
+    SwarmTask,
+)
 from rmqcluster.errors import CommandFailed
 
 DOWN_SECONDS = 90.0  # well above the stop grace periods of the servers
 IN_USE_SECONDS = 60.0  # containers of a stack that was just removed may still be stopping
 VOLUMES_SECONDS = 120.0
 POLL_SECONDS = 1.0
+MARGIN_SECONDS = 2.0  # a task may be killed and gone between two polls
 
 
 def is_there(engine: Engine, stack: str) -> bool:
@@ -63,7 +73,7 @@ def _lost_hosts(engine: Engine) -> dict[str, str]:
     return {node.id: node.name for node in engine.nodes() if node.state == "down"}
 
 
-def _containers_left(engine: Engine, stack: str, limits: StopLimits) -> int:
+def _containers_left(engine: Engine, stack: str, limits: "StopLimits") -> int:
     """Count the stack's containers that still run, on hosts that are not down, and report overdue members."""
     lost = _lost_hosts(engine)
     tasks = [task for task in engine.tasks_left(stack) if task.node_id not in lost]
@@ -129,3 +139,38 @@ def remove_volumes(engine: Engine, stack: str, image: str, say: Say) -> bool:
     if not all_removed:
         say("  If that prints nothing, it has reached another engine: set DOCKER_HOST to that of the Swarm node")
     return all_removed
+
+
+class StopLimits:
+    """Notices the members that Swarm kills. Create it just before their services are removed.
+
+    Swarm forgets a removed task together with its exit code, so the evidence is a task that uses up its grace period.
+    """
+
+    def __init__(self, engine: Engine, services: Mapping[str, Service], say: Say) -> None:
+        self._say = say
+        self._limits = {
+            task.id: (name, seconds)
+            for name, service in services.items()
+            if name in MEMBERS and (seconds := _grace_seconds(service))
+            for task in engine.tasks(service.id)
+        }
+        self._began_at = time.monotonic()
+        self.longest_seconds = max((seconds for _, seconds in self._limits.values()), default=0.0)
+
+    def report_overdue(self, running_tasks: Iterable[SwarmTask]) -> None:
+        """Name each member once that has come to the end of its time."""
+        for task_id in sorted(self._limits.keys() & {task.id for task in running_tasks}):
+            name, seconds = self._limits[task_id]
+            if time.monotonic() - self._began_at >= seconds - MARGIN_SECONDS:
+                del self._limits[task_id]
+                self._say(
+                    f"{name} has not shut down yet, and Swarm kills it after {seconds:g} s, which makes its next boot "
+                    "slower. To give it more time, raise stop_grace_period in compose.yml"
+                )
+
+
+def _grace_seconds(service: Service) -> float:
+    """Return the time between SIGTERM and SIGKILL that the service asks for, or 0 if it names none."""
+    container = service.spec.get("TaskTemplate", {}).get("ContainerSpec", {})
+    return float(container.get("StopGracePeriod", 0)) / 1e9

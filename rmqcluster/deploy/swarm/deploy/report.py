@@ -8,11 +8,11 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 
 from rmqcluster.base.commands import BUILD_UP, UP
+from rmqcluster.base.text import printable
 from rmqcluster.broker.conf.plugin_listeners import address_line
 from rmqcluster.deploy.swarm.compose.stack_label import RENDERED_LABEL
-from rmqcluster.deploy.swarm.deploy.exits import exit_lines
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.deploy.swarm.engine.service_progress import on_ready_hosts
+from rmqcluster.deploy.swarm.engine.service_progress import has_ended_unasked, on_ready_hosts
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, PROXY, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
 from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.deploy.swarm.project.ports import CONSOLE_PORTS
@@ -23,6 +23,10 @@ from rmqcluster.deploy.swarm.project.tls_stages import STAGE_LABEL
 TASKS_SHOWN = 5
 CONSOLE = CONSOLE_PORTS.plain  # the port of RabbitMQ's management UI
 PAGE = 15681  # the port of the supervisor's status page
+EXITS_MIN = 2
+RECENT_SECONDS = 600.0  # an older exit does not count
+STEADY_SECONDS = 60.0  # a service whose tasks have all run for this long has recovered
+LOG_LINES = 8
 
 
 def services_text(engine: Engine, stack: str) -> str:
@@ -39,7 +43,7 @@ def services_text(engine: Engine, stack: str) -> str:
     exits = []
     for name, service in sorted(services.items()):
         tasks = engine.tasks(service.id)
-        exits += exit_lines(engine, service, tasks)
+        exits += _exit_lines(engine, service, tasks)
         state = task_words(tasks[0], nodes) if tasks else "no task: Swarm has not placed it yet"
         proxy_tasks = on_ready_hosts(tasks, nodes) if service.is_proxy else []
         lines += [f"{name:<10} {task_words(task, nodes)}" for task in proxy_tasks]
@@ -199,3 +203,34 @@ def published(engine: Engine, stack: str, port: int) -> list[tuple[str, str]]:
             host = addresses.get(running[0].node_id, "127.0.0.1")
             endpoints.append((name, f"{host}:{service.ports[port]}"))
     return endpoints
+
+
+def _exit_lines(engine: Engine, service: Service, tasks: Sequence[SwarmTask]) -> list[str]:
+    """Return the report on a service with these tasks, or no line if it does not keep exiting.
+
+    Its newest task does not show that: it is always about to start, or has only just started.
+    """
+
+    def is_younger(task: SwarmTask, seconds: float) -> bool:
+        age_seconds = engine.age_seconds(task)
+        return age_seconds is not None and age_seconds < seconds
+
+    # An orphaned task has lost its host, and a rejected one has never run.
+    exited = [task for task in tasks if has_ended_unasked(task) and task.state not in ("orphaned", "rejected")]
+    if not service.replicas or len(exited) < EXITS_MIN:
+        return []
+    recent = [task for task in exited if is_younger(task, RECENT_SECONDS)]
+    wanted = [task for task in tasks if not task.is_unwanted]
+    has_recovered = bool(wanted) and all(task.runs and not is_younger(task, STEADY_SECONDS) for task in wanted)
+    if len(recent) < EXITS_MIN or has_recovered:
+        return []
+    reason = printable(recent[0].words, 200) if recent[0].has_failed else "its command has ended with exit code 0"
+    heading = f"{service.name} KEEPS EXITING ({reason}). Its last words:"
+    return [heading, *(f"  | {printable(line, 400)}" for line in _last_lines(engine, service))]
+
+
+def _last_lines(engine: Engine, service: Service) -> list[str]:
+    try:
+        return engine.logs(service.id, LOG_LINES)[-LOG_LINES:] or ["(its log is empty)"]
+    except EngineUnavailable as error:
+        return [f"(its log cannot be read: {error})"]

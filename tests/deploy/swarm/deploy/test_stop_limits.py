@@ -2,17 +2,17 @@
 
 from types import SimpleNamespace
 
-from rmqcluster.deploy.swarm.deploy import stop_limits
+from rmqcluster.deploy.swarm.deploy import acts
 
 
 def test_only_a_member_that_runs_until_its_limit_is_named(monkeypatch):
     now = 0.0
-    monkeypatch.setattr(stop_limits, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(acts, "time", SimpleNamespace(monotonic=lambda: now))
     spec = {"TaskTemplate": {"ContainerSpec": {"StopGracePeriod": 55 * 10**9}}}
     services = {name: SimpleNamespace(id=name, spec=spec) for name in ("rabbitmq1", "rabbitmq2", "redis")}
     tasks = {name: SimpleNamespace(id=f"{name}.1") for name in services}
     messages = []
-    limits = stop_limits.StopLimits(SimpleNamespace(tasks=lambda name: [tasks[name]]), services, messages.append)
+    limits = acts.StopLimits(SimpleNamespace(tasks=lambda name: [tasks[name]]), services, messages.append)
 
     now = 50.0
     limits.report_overdue(tasks.values())
