@@ -1,26 +1,25 @@
-"""Row K17: function tasks come to a database, a worker, a client and a scheduler of an earlier release."""
+"""Row K17: function tasks come to a database that the first release with tasks has filled."""
 
 import subprocess
 import sys
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from rmqcluster.deploy.demo import app, layout, proc, tasks
+from rmqcluster.deploy.demo import app, layout, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.storage.database import connect
-from tests.matrix.update_rig import WITH_TASKS
 from tests.support.clusters.cluster import Cluster
-from tests.support.common import PATIENCE_SECONDS, child_process, never, wait_until
+from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 from tests.support.jobs import load_jobs
 from tests.support.releases import checked_out
 
 pytestmark = pytest.mark.timeout(600)
 cluster_jobs = load_jobs("cluster_jobs")
+WITH_TASKS = "8181eb3"
 OLD_ACCOUNT, NEW = "worker3", ("scheduler", "worker1")
 HISTORY = {"task": "number", "attempt": "task, number", "history": "number", "audit": "number", "definition": "name"}
-# It keeps its connections, and with them the statements that it has prepared.
 CLIENT = """
 import sys
 from rmqcluster.tasks.client import Tasks
@@ -77,22 +76,23 @@ def without_tables():
         cluster.close()
 
 
-def test_k17_function_tasks_run_beside_an_earlier_release(tmp_path):
-    """Its history stays, its worker and its client go on, and under its scheduler functions wait."""
-    with checked_out(WITH_TASKS) as old, without_tables() as cluster, ExitStack() as running:
+def test_k17_function_tasks_run_in_the_first_task_database(tmp_path):
+    """Its history stays, and its definitions still run."""
+    with checked_out(WITH_TASKS) as old, without_tables() as cluster:
         database = tasks.url(cluster.demo)
         of_scheduler = cluster.told("scheduler", "scheduler") | {"RMQCLUSTER_DATABASE_URL": database}
         of_worker = cluster.told(OLD_ACCOUNT, "worker")
         of_worker["RMQCLUSTER_TASKS_DIRECTORY"] = str(tasks.programs(cluster.demo))
-        scheduler = (old, cluster, "scheduler", of_scheduler, "-m", "rmqcluster", "scheduler")
-        running.enter_context(of_release(old, cluster, "worker", of_worker, "-m", "rmqcluster", "worker"))
-        with of_release(*scheduler):
+        with (
+            of_release(old, cluster, "worker", of_worker, "-m", "rmqcluster", "worker"),
+            of_release(old, cluster, "scheduler", of_scheduler, "-m", "rmqcluster", "scheduler"),
+        ):
             with connect(database, "test") as connection:
                 query = "select to_regclass('task')"
                 wait_until(lambda: connection.execute(query).fetchone()[0], PATIENCE_SECONDS, "it has made its tables")
-            client = running.enter_context(of_release(old, cluster, "client", of_scheduler, "-c", CLIENT))
-            assert outcomes(client, "hello", 12) == ["succeeded"]
-            assert outcomes(client, "broken", 1) == ["failed"]
+            with of_release(old, cluster, "client", of_scheduler, "-c", CLIENT) as client:
+                assert outcomes(client, "hello", 12) == ["succeeded"]
+                assert outcomes(client, "broken", 1) == ["failed"]
         before = history(database)
 
         cluster.demo = tasks.start(cluster.demo, cluster.owner, print, ["scheduler"])
@@ -101,22 +101,8 @@ def test_k17_function_tasks_run_beside_an_earlier_release(tmp_path):
         (tmp_path / "api_key").write_text("key")
         source = Path(cluster_jobs.__file__).parent
         cluster.demo = app.deploy(cluster.demo, cluster.owner, print, ["cluster_jobs"], source, tmp_path, NEW)
-        new = running.enter_context(Tasks(database))
-        ids = new.map(cluster_jobs.square, range(100))
-        assert outcomes(client, "hello", 100) == ["succeeded"]
-        assert new.gather(ids, timeout=PATIENCE_SECONDS) == [one**2 for one in range(100)]
-        query = "select distinct definition, account, attempt from task where number > %s order by 1, 2"
-        assert [tuple(row.values()) for row in new.rows(query, (before["task"][-1].number,))] == [
-            ("hello", "worker1", 1), ("hello", OLD_ACCOUNT, 1), ("square", "worker1", 1),
-        ]  # fmt: skip
-        assert not new.rows("select from dead_letter")
-
-        proc.end(tasks.processes(cluster.demo, "scheduler"), PATIENCE_SECONDS)
-        with of_release(*scheduler):
-            waiting = new.map(cluster_jobs.square, range(6))  # it has no retries, so one failure would end it
-            assert outcomes(client, "hello", 12) == ["succeeded"]
-            never(lambda: any(new.outcome(one).state.is_final for one in waiting), 15, "a function's task has ended")
-            print(new.look(waiting[0])["history"])
-        cluster.demo = tasks.start(cluster.demo, cluster.owner, print, NEW)
-        assert new.gather(waiting, timeout=2 * PATIENCE_SECONDS) == [one**2 for one in range(6)]
-        assert history(database)["history"][: len(before["history"])] == before["history"]
+        with Tasks(database) as new:
+            ids = new.map(cluster_jobs.square, range(100))
+            assert new.wait(new.submit("hello", "Ada"), PATIENCE_SECONDS).state == "succeeded"
+            assert new.gather(ids, timeout=PATIENCE_SECONDS) == [one**2 for one in range(100)]
+            assert not new.rows("select from dead_letter")

@@ -11,13 +11,12 @@ import pytest
 from rmqcluster.deploy.demo import layout, tasks
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
-from tests.matrix.update_rig import WITH_TASKS
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
-from tests.support.releases import ROOT, checked_out
+from tests.support.releases import PREVIOUS, ROOT, checked_out
 
 pytestmark = pytest.mark.timeout(600)
-TODAY, WITH_FUNCTIONS = "today", "444c79a"
+TODAY = "today"
 SLOTS, TASKS = 2, 400
 JOBS = """
 import os
@@ -32,12 +31,11 @@ def note():
 
 @pytest.fixture(scope="module")
 def cluster():
-    """One broker and PostgreSQL; an executable and a function that note each start."""
+    """One broker and PostgreSQL; a function that notes each start."""
     formed = Cluster.formed(1)
     try:
         formed.demo = tasks.start(formed.demo, formed.owner, print, names=())
         programs, log = tasks.programs(formed.demo), str(formed.demo.directory / "starts")
-        layout.write(programs / "note", f"#!/bin/sh\necho $RMQCLUSTER_TASK_ID >> {log}\n", formed.owner, 0o755)
         layout.write(programs / "jobs.py", JOBS.format(log=log), formed.owner, 0o644)
         yield formed
     finally:
@@ -60,8 +58,7 @@ def running(cluster, release, command, account, **variables):
     ("scheduler", "worker", "retries"),
     [
         pytest.param(TODAY, TODAY, 0, marks=pytest.mark.release),
-        *((TODAY, TODAY, 3), (TODAY, WITH_FUNCTIONS, 0), (WITH_FUNCTIONS, TODAY, 0)),
-        *((TODAY, WITH_TASKS, 3), (WITH_TASKS, TODAY, 0)),
+        *((TODAY, TODAY, 3), (TODAY, PREVIOUS, 0), (PREVIOUS, TODAY, 0)),
     ],
 )
 @pytest.mark.proves("T2", "T3")
@@ -69,13 +66,12 @@ def test_k17_a_killed_worker_leaves_one_task_per_slot_in_doubt(cluster, schedule
     """All others run once, and use up no retry."""
     log, database = layout.write(cluster.demo.directory / "starts", "", cluster.owner, 0o666), tasks.url(cluster.demo)
     variables = {"RMQCLUSTER_TASKS_DIRECTORY": str(tasks.programs(cluster.demo)), "RMQCLUSTER_WORKER_SLOTS": str(SLOTS)}
-    what = {"run": "note"} if WITH_TASKS in (scheduler, worker) else {"function": "jobs:note"}
-    variables |= {"RMQCLUSTER_WORKER_APP": "jobs"} if "function" in what else {}
+    variables["RMQCLUSTER_WORKER_APP"] = "jobs"
     with (
         Tasks(database) as client,
         running(cluster, scheduler, "scheduler", "scheduler", RMQCLUSTER_DATABASE_URL=database),
     ):
-        client.apply([Definition("note", retries=retries, backoff_seconds=0, **what)])
+        client.apply([Definition("note", retries=retries, backoff_seconds=0, function="jobs:note")])
         ids = client.map("note", [""] * TASKS)
         with running(cluster, worker, "worker", "worker1", **variables) as first:
             wait_until(lambda: len(log.read_text().split()) > TASKS // 2, 2 * PATIENCE_SECONDS, "it is busy")

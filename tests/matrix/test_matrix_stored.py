@@ -83,6 +83,8 @@ def updated(request):
         assert releases_of_members(demo.state) == [version]
 
         install_this_code(installed)
+        if version != PREVIOUS_VERSION:  # Its members cannot run beside ours.
+            demo.run("--demo", "down", "--yes")
         demo.run("--demo", "up", "--yes")
         assert releases_of_members(demo.state) == [__version__]
         yield UpdatedDemo(demo, installed, shop, by_hand, backup_arguments[0], version)
