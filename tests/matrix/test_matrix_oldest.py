@@ -74,7 +74,7 @@ def test_k17_the_tasks_and_the_backup_of_the_first_release_with_functions_open()
 
         assert releases_of_members(demo.state) == [__version__]
         by_hand.assert_intact()
-        shop.assert_intact(ROOT)
+        shop.assert_restored(ROOT)  # nothing has happened since the backup
 
         by_hand.remove()
         demo.run("--demo", "restore", backup, "--yes")

@@ -74,7 +74,7 @@ def updated(request):
         assert version in demo.run("--version")
         by_hand.move_in()
         apply_definitions(demo)
-        demo.run("--demo", "app", *shop.modules, "--secrets", "secrets")
+        demo.run("demo", "app", *shop.modules, "--secrets", "secrets")  # as those releases spell it
         shop.open(tasks.url_as(demo.state, tasks.APP_USER, released.secret(demo, APP_ROLE)), tasks.url(demo.state))
         python(release, released.settings(demo), "-c", manual.program("# An application, with pika") + released.GIVE_UP)
         export_messages(demo)
@@ -101,7 +101,7 @@ def apply_definitions(demo):
     definitions.setdefault("policies", []).append(POLICY)
     definitions.setdefault("global_parameters", []).append(MARK)
     file.write_text(json.dumps(definitions))
-    demo.run("--demo", "up", "--yes")
+    demo.run("demo", "up", "--yes")  # as those releases spell it
 
 
 def export_messages(demo):
