@@ -43,12 +43,17 @@ def _has_marks(content: bytes) -> bool:
     return content.startswith(codecs.BOM_UTF8) or b"\r\n" in content or content.endswith(b"\r")
 
 
+def marked_secret(path: Path | None) -> str | None:
+    """Return a secret as `$(cat FILE)` gives it, or None if its file has no such marks or cannot be read."""
+    with suppress(ConfigurationError, UnicodeDecodeError):
+        if path and _has_marks(content := files.read_bytes(path, SECRET_BYTES_MAX)):
+            return content.decode().removesuffix("\n")
+    return None
+
+
 def marks_warning(path: Path | None) -> str | None:
     """Return a warning if this password file has such marks, because a server may have stored them."""
-    with suppress(ConfigurationError):
-        if path and _has_marks(files.read_bytes(path, SECRET_BYTES_MAX)):
-            return f"{path} {_MARKS}"
-    return None
+    return f"{path} {_MARKS}" if marked_secret(path) else None
 
 
 def _warning(path: Path, mode: int, content: bytes, text: str) -> str | None:

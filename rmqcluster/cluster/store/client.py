@@ -13,11 +13,11 @@ from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
-from redis.credentials import CredentialProvider
+from redis.credentials import CredentialProvider, UsernamePasswordCredentialProvider
 from redis.retry import Retry
 from redis.sentinel import Sentinel, SentinelConnectionPool, SentinelManagedConnection
 
-from rmqcluster.base.config.secrets import read_secret_file
+from rmqcluster.base.config.secrets import marked_secret, read_secret_file
 from rmqcluster.base.config.settings import Settings, TlsSettings
 from rmqcluster.base.config.tls_context import ReloadingContext, client_context
 from rmqcluster.base.timed_http import connect_to_first, resolved
@@ -51,6 +51,24 @@ class FreshLogin(CredentialProvider):
                 return user, self._login.password.value
             raise PasswordUnreadable(f"REDIS_PASS_FILE: {error}") from None
         return user, password
+
+    def log_in(self, connection: Any) -> None:
+        """Log in on a new connection. If that is refused, try the password with the marks of its file.
+
+        Rolling update from 0.18.2: its `redis-start.sh` gives Redis a byte order mark or carriage return too.
+        """
+        try:
+            connection.on_connect()
+        except redis.AuthenticationError:
+            marked = marked_secret(self._login.password_file)
+            if marked is None or connection.credential_provider is not self:
+                raise
+            connection.disconnect()
+            connection.credential_provider = UsernamePasswordCredentialProvider(self._login.user or "default", marked)
+            try:
+                connection.connect()
+            finally:
+                connection.credential_provider = self
 
 
 class _Connection(redis.Connection):
@@ -189,7 +207,8 @@ def _options(address: Address, name: str, seconds: float, connect_seconds: float
     if address.find_host:
         options["find_host"] = address.find_host
     if address.login:
-        options["credential_provider"] = FreshLogin(address.login)
+        login = FreshLogin(address.login)
+        options |= {"credential_provider": login, "redis_connect_func": login.log_in}
     if address.tls and address.only_ca is None:
         options |= {"ssl_cert_reqs": "required", "ssl_check_hostname": True, **address.tls_files}
     return options

@@ -1,4 +1,4 @@
-"""A password file from Windows opens a Redis that stores the password alone. For any other, a warning has the fix."""
+"""A password file from Windows opens a Redis that stores the password, and one that stores it as the file has it."""
 
 from pathlib import Path
 
@@ -13,7 +13,8 @@ pytestmark = pytest.mark.redis
 
 
 @pytest.mark.parametrize(("content", "longer"), [("pw\r\n", "pw\r"), ("\ufeffpw\n", "\ufeffpw")])
-def test_the_marks_of_a_file_are_not_sent(tmp_path: Path, content: str, longer: str) -> None:
+def test_either_spelling_opens_redis_and_no_other(tmp_path: Path, content: str, longer: str) -> None:
+    """Also when Redis changes from one to the other under a running member."""
     (tmp_path / "secret").write_bytes(content.encode())
     with redis_server(tmp_path) as running, running.admin() as admin:
         environ = {"REDIS_HOST": "127.0.0.1", "REDIS_PORT": str(running.port), "REDIS_USER": "member"}
@@ -27,10 +28,11 @@ def test_the_marks_of_a_file_are_not_sent(tmp_path: Path, content: str, longer: 
             admin.execute_command("CLIENT", "KILL", "USER", "member")
 
         try:
-            set_password("pw")
-            store.snapshot()
-            assert "member" in {one["user"] for one in admin.client_list()}
-            set_password(longer)
+            for password in (longer, "pw", longer):
+                set_password(password)
+                store.snapshot()
+                assert "member" in {one["user"] for one in admin.client_list()}
+            set_password("another")
             with pytest.raises(StoreRefused):
                 store.snapshot()
         finally:
