@@ -21,6 +21,7 @@ QUORUM_ARGUMENTS = (
     *("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size"),
     *("x-max-in-memory-length", "x-max-in-memory-bytes"),
 )
+_RESERVED_PREFIXES = ("amq.", "mqtt-subscription-", "sharding: ")  # of the names that RabbitMQ and its plugins choose
 _NO_ROOM = "x-rmqcluster-no-room"  # marks a queue that became classic for lack of memory
 _EXPIRY = "declaring it again no longer postpones its expiry, which deletes it with its messages"
 _PRIORITY_MAX = 31  # the highest priority of a quorum queue, from RabbitMQ 4.3 on
@@ -46,6 +47,12 @@ def needs_classic(arguments: Row) -> bool:
         return False
     has_classic_argument = not arguments.keys().isdisjoint((*CLASSIC_ARGUMENTS, "x-expires"))
     return has_classic_argument or arguments.get("x-overflow") == REJECT_DLX
+
+
+def stays_classic(name: str, arguments: Row, version: str) -> bool:
+    """Tell whether `convert --all` leaves this queue classic: it would lose a feature, or RabbitMQ declares it."""
+    is_reserved = name.startswith(_RESERVED_PREFIXES) or "x-internal-purpose" in arguments
+    return is_reserved or any(lost_features(arguments, {}, version))
 
 
 def setting(arguments: Row, policy: Row, key: str) -> object:

@@ -22,8 +22,8 @@ How the Erlang code (`erlang/replicas/inspect.erl`) gets its facts:
   yet, since that node refuses its consumers.
 - Message counts come from the counters of the queue's leader, which are up to 5 s old. A `limit` is reported only if
   publishers are refused beyond it.
-- A queue with a message TTL and a dead-letter exchange is taken to be a delay queue, as Celery's are. A queue that only
-  delay queues feed, and that dead-letters too, is taken to be the working queue of a retry loop.
+- A queue with a dead-letter exchange, a message TTL or `x-expires`, and no consumer is taken to be a delay queue. What
+  it passes on counts as dead letters only if it receives some itself, and its target is no part of a retry loop.
 - Of a classic queue's mirrors, only the synchronised ones count, since only they hold all messages. RabbitMQ 4 has
   neither mirrors nor the function that lists them.
 - The queues include those of nodes that are down. Exclusive queues are left out.
@@ -37,7 +37,7 @@ plugins, and what was provisioned.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from rmqcluster.broker.definitions import leftovers
+from rmqcluster.broker.definitions import leftovers, translation
 from rmqcluster.broker.erlang import ON_NODES, called, compiled_if_wide, function, inlined, json_call, quoted
 from rmqcluster.broker.replicas import broker_parts, plugin_tables
 from rmqcluster.cluster.core.queues import on_purpose
@@ -82,7 +82,8 @@ def parse(answer: object, node: str) -> QueueReport:
         if not isinstance(rows, Sequence):
             raise TypeError("no list of queues")
         classic_mark = answer.get("on_purpose")
-        queues = {(facts.vhost, facts.name): facts for facts in (_facts(row, classic_mark) for row in rows)}
+        version = answer.get("version", "")
+        queues = {(facts.vhost, facts.name): facts for facts in (_facts(row, classic_mark, version) for row in rows)}
         usage = {
             f"{kind} {member}": (used, limit)
             for member, kind, used, limit in answer["room"]
@@ -114,7 +115,7 @@ def parse(answer: object, node: str) -> QueueReport:
         raise CommandFailed(f"the broker of {node} reported its queues in an unknown form: {error}") from error
 
 
-def _facts(row: Sequence[Any], classic_mark: object) -> QueueFacts:
+def _facts(row: Sequence[Any], classic_mark: object, version: str) -> QueueFacts:
     """Build one queue's facts from its row. `classic_mark` is the parameter that marks queues as classic on purpose.
 
     A row has the first fields of `QueueFacts` in their order, then the replicas that lag, and then more fields by name.
@@ -125,6 +126,8 @@ def _facts(row: Sequence[Any], classic_mark: object) -> QueueFacts:
     more_fields.append(_frozen((node, index) for node, index, _ in lagging if node in members))
     more_fields.append(_frozen(node for node, _, is_responsive in lagging if node in members and not is_responsive))
     named_fields = {**by_name, "on_purpose": on_purpose.is_classic_on_purpose(classic_mark, vhost, name)}
+    features = named_fields.pop("features", {})
+    named_fields["stays_classic"] = kind == QueueKind.CLASSIC and translation.stays_classic(name, features, version)
     named_fields["ids"] = _frozen(by_name.get("ids", ()))
     return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more_fields, **named_fields)
 

@@ -47,7 +47,7 @@ def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
     if copies.no_room:
         yield _no_room(copies.no_room)
     if is_healthy and not is_alone and picture.operation is None and picture.change is None:
-        if copies.classic > copies.no_room:
+        if copies.classic > copies.no_room + copies.stay_classic:
             yield Note("", do=CONVERT, harmless=True)
         if copies.queues > copies.classic:
             yield Note("", do=ADD_REPLICAS, harmless=True)
@@ -101,6 +101,10 @@ def largest_in_words(counted: SingleCopies) -> str:
 
 
 def _kinds(copies: SingleCopies) -> str:
-    """Count the queues by kind, as in `2 classic, 1 single-replica`."""
-    counts = {"classic": copies.classic, "single-replica": copies.queues - copies.classic}
+    """Count the queues by kind, as in `2 classic, 1 classic by necessity, 1 single-replica`."""
+    counts = {
+        "classic": copies.classic - copies.stay_classic,
+        "classic by necessity": copies.stay_classic,
+        "single-replica": copies.queues - copies.classic,
+    }
     return ", ".join(f"{count} {kind}" for kind, count in counts.items() if count)

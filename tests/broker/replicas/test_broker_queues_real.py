@@ -83,6 +83,40 @@ def test_the_inspection_and_the_meter_know_which_queues_refuse_publishers(rig: R
     assert (inspected, wait_until(metered, PATIENCE_SECONDS, "a sample of all queues")) == (expected, expected)
 
 
+def test_what_a_delay_queue_delivers_is_no_dead_letter(rig: Rig) -> None:
+    senders = {
+        "by_ttl": {"x-message-ttl": 1000},
+        "by_expiration": {"x-expires": 600_000},
+        "consumed": {"x-message-ttl": 1000},
+        "rejecting": {},
+    }
+    with channel(rig) as client:
+        for name, arguments in senders.items():
+            route = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": f"after_{name}"}
+            declare(client, name, "classic", arguments | route)
+            declare(client, f"after_{name}", "quorum")
+        client.basic_consume("consumed", print)
+        collecting = {queue.name for queue in rig.ctl.replicas.queues().queues if queue.dead_letters}
+
+    assert collecting == {"after_consumed", "after_rejecting"}
+
+
+def test_the_inspection_knows_which_queues_stay_classic(rig: Rig) -> None:
+    staying = {
+        "expires": {"x-expires": 600_000},
+        "priorities": {"x-max-priority": 40},
+        "overflows": {"x-overflow": "reject-publish-dlx"},
+        "mqtt-subscription-a": {},
+    }
+    convertible = {"plain": {}, "lazy": {"x-queue-mode": "lazy"}, "limited": {"x-overflow": "reject-publish"}}
+    with channel(rig) as client:
+        for name, arguments in (staying | convertible).items():
+            declare(client, name, "classic", arguments)
+    found = {queue.name for queue in rig.ctl.replicas.queues().queues if queue.stays_classic}
+
+    assert found & {*staying, *convertible} == staying.keys()
+
+
 def test_an_expression_is_compiled_only_with_enough_queues(rig: Rig) -> None:
     own_module = json_answer("element(2, erlang:fun_info(fun() -> ok end, module))")
 

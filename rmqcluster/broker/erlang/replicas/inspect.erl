@@ -88,10 +88,16 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
             {longstr, Value} -> Value;
             _ -> case rabbit_policy:get(Key, Queue) of Value when is_binary(Value) -> Value; _ -> null end end end,
 
-    %% Find the queues that collect dead letters, and are no part of a delay or a retry loop. A queue with a message TTL
-    %% and a dead-letter exchange is taken for a delay queue.
-    IsDelayQueue = fun(Queue) -> TextSetting(Queue, <<"dead-letter-exchange">>) =/= null
-        andalso FirstOf(Argument(Queue, <<"x-message-ttl">>), Policy(Queue, <<"message-ttl">>)) =/= null end,
+    %% Find the queues that collect dead letters, and are no part of a delay or a retry loop. A delay queue has a
+    %% dead-letter exchange, a message TTL or `x-expires`, and no consumer: expiry is how it delivers.
+    Forwarding = [Queue || Queue <- Queues, TextSetting(Queue, <<"dead-letter-exchange">>) =/= null],
+    Expiring = [amqqueue:get_name(Queue) || Queue <- Forwarding, {null, null, null} =/=
+        {Argument(Queue, <<"x-message-ttl">>), Policy(Queue, <<"message-ttl">>), Argument(Queue, <<"x-expires">>)}],
+    ConsumedQueues = erpc:multicall([Node || Expiring =/= [], {Node, _, _, _, _} <- SecondRound], ets, select,
+        [consumer_created, [{'$1', [], [{element, 1, {element, 1, '$1'}}]}]], 2000),
+    DelayQueues = maps:without([Name || {ok, Names} <- ConsumedQueues, Name <- Names],
+        maps:from_list([{Name, true} || Name <- Expiring])),
+    IsDelayQueue = fun(Queue) -> is_map_key(amqqueue:get_name(Queue), DelayQueues) end,
 
     BindingsOf = fun(Exchange) ->
         case catch rabbit_binding:list_for_source(Exchange) of
@@ -106,11 +112,13 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
             Binding <- BindingsOf(rabbit_misc:r(VHost, exchange, Exchange))]
         ++ [rabbit_misc:r(VHost, queue, Key) || {VHost, <<>>, Key} <- DeadLetter, Key =/= null] end,
 
-    {Delaying, Working} = lists:partition(IsDelayQueue, Queues),
-    ReceiveExpired = maps:from_list([{Name, true} || Name <- FedBy(Delaying)]),
+    {Delaying, Working} = lists:partition(IsDelayQueue, Forwarding),
     ReceiveRejected = maps:from_list([{Name, true} || Name <- FedBy(Working)]),
+    ReceiveRejectedLate = maps:from_list([{Name, true}
+        || Name <- FedBy([Queue || Queue <- Delaying, is_map_key(amqqueue:get_name(Queue), ReceiveRejected)])]),
     CollectsDeadLetters = fun(Queue, Name) -> is_map_key(Name, ReceiveRejected) andalso not IsDelayQueue(Queue)
-        orelse is_map_key(Name, ReceiveExpired) andalso TextSetting(Queue, <<"dead-letter-exchange">>) =:= null end,
+        orelse is_map_key(Name, ReceiveRejectedLate)
+            andalso TextSetting(Queue, <<"dead-letter-exchange">>) =:= null end,
 
     %% Returns a queue's length limit if its overflow setting refuses publishers, and otherwise null.
     %% In a quorum queue the policy wins over the argument, and reject-publish-dlx acts as drop-head.
@@ -146,10 +154,18 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         {_, #{name := Id}} -> [erlang:phash2(Id)];
         _ -> [] end end,
 
+    %% Returns a classic queue's arguments that may keep it from being converted. Its overflow may be a policy's.
+    Features = fun(Queue) ->
+        maps:from_list([{Key, Value} || amqqueue:get_type(Queue) =:= rabbit_classic_queue, {Key, Value} <- [
+            {<<"x-max-priority">>, Argument(Queue, <<"x-max-priority">>)},
+            {<<"x-expires">>, Argument(Queue, <<"x-expires">>)},
+            {<<"x-overflow">>, TextSetting(Queue, <<"overflow">>)},
+            {<<"x-internal-purpose">>, TextSetting(Queue, <<"internal-purpose">>)}], Value =/= null]) end,
+
     %% Returns a map of further fields, which is appended to the queue's row.
     NamedFields = fun(Queue, Node) ->
         {_, Unacknowledged, HeldBack, _} = maps:get({Node, amqqueue:get_name(Queue)}, Counts, {0, 0, 0, 0}),
-        #{unacknowledged => Unacknowledged, held_back => HeldBack,
+        #{unacknowledged => Unacknowledged, held_back => HeldBack, features => Features(Queue),
           had_no_room => lists:keymember(<<"x-rmqcluster-no-room">>, 1, amqqueue:get_arguments(Queue)),
           auto_delete => amqqueue:is_auto_delete(Queue), mirrored => IsMirrored(Queue), ids => Ids(Queue)} end,
 
@@ -215,6 +231,7 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         catch _:_ -> null end,
 
     #{members => Members, running => Running, provisioned => Provisioned,
+        version => list_to_binary(rabbit_misc:version()),
         drained => [Member || Member <- Running, rabbit_maintenance:is_being_drained_local_read(Member)],
         backup_at => case catch proplists:get_value(<<"at">>,
             rabbit_runtime_parameters:value_global(rmqcluster_backup)) of

@@ -105,6 +105,7 @@ class QueueFacts:
     incomplete: frozenset[str] = frozenset()  # members whose replica has yet to finish a large copy
     held_back: int = 0  # the dead letters and delayed retries that a quorum queue keeps from its consumers
     had_no_room: bool = False  # it was declared as classic because no further quorum queue fitted into memory
+    stays_classic: bool = False  # it needs a feature of classic queues, so `convert --all` leaves it as it is
 
     @property
     def length(self) -> int:

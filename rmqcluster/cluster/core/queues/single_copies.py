@@ -42,6 +42,7 @@ class SingleCopies:
     by_member: tuple[MemberCount, ...] = ()  # a member that is down keeps its last count
     no_room: int = 0  # how many are classic because no further quorum queue fitted into memory
     without_type_choice: tuple[str, ...] = ()  # as in `QueueReport`
+    stay_classic: int = 0  # how many other classic queues `convert --all` would leave as they are
 
 
 def has_one_copy(queue: QueueFacts) -> bool:
@@ -86,6 +87,7 @@ def count(report: QueueReport, earlier: SingleCopies | None = None) -> SingleCop
         by_member=tuple(MemberCount(node, messages) for node, messages in sorted(counts.items())),
         no_room=sum(queue.had_no_room and not queue.is_replicated for queue in unmarked),
         without_type_choice=tuple(sorted(report.without_type_choice)),
+        stay_classic=sum(queue.stays_classic and not queue.had_no_room for queue in unmarked),
     )
 
 
