@@ -19,7 +19,7 @@ main([Sources, Plugins]) ->
         fun writes_for_queues_that_others_removed/0, fun questions_in_three_searches/0, fun search_after_a_loss/0,
         fun unneeded_queues/0, fun declared_queues/0, fun awaited_queues/0, fun queues_with_publishers/0,
         fun queues_of_an_exited_broker/0, fun need_in_an_earlier_absence/0, fun consumer_of_a_kept_queue/0,
-        fun notes_on_kept_queues/0]].
+        fun notes_on_kept_queues/0, fun traces_in_a_flood/0]].
 
 %% The cases.
 
@@ -127,6 +127,23 @@ consumer_of_a_kept_queue() ->
 notes_on_kept_queues() ->
     left_after(fun(_) -> use(queue_declared, [name(plain)]) end),
     [hd(string:split(binary_to_list(Text), " of the")) || [_, _, Text] <- rmqcluster_janitor:notes()].
+
+%% Returns whether declarations are traced once the job has fallen far behind, and after the next round.
+traces_in_a_flood() ->
+    cut_off(),
+    Job = whereis(rmqcluster_janitor_demand),
+    IsTraced = fun() ->
+        await_idle(Job),
+        erlang:trace_info({rabbit_core_metrics, queue_declared, 1}, meta) =:= {meta, Job}
+    end,
+    Absence = rounds(2, rmqcluster_janitor_peer:absence(lost@nowhere, noconnection)),
+    true = IsTraced(),
+    erlang:suspend_process(Job),
+    [use(queue_declared, [name(Number)]) || Number <- lists:seq(1, 20000)],
+    erlang:resume_process(Job),
+    InFlood = IsTraced(),
+    rounds(1, Absence),
+    {InFlood, IsTraced()}.
 
 %% Their steps.
 

@@ -74,6 +74,10 @@ def test_an_unreachable_members_transient_queue_stays_until_it_is_needed(results
     assert results[case] == f"{{[{left}],[{blocking_nobody}]}}"
 
 
+def test_the_traces_pause_while_they_come_faster_than_they_are_read(results):
+    assert results["traces_in_a_flood"] == "{false,true}"
+
+
 def test_no_queue_of_an_exited_broker_is_kept(results):
     assert results["queues_of_an_exited_broker"] == "0"
 

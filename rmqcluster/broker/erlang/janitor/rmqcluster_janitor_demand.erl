@@ -7,6 +7,7 @@
 -export([new/0, watch/0, listen/1, forget/1, is_needed/1, keep/2, blocking_nobody/1, refusing/1]).
 
 answer_ms() -> 2000.
+mailbox_max() -> 10000.
 
 %% Creates the table `rmqcluster_demand`, with these rows:
 %% - {{Use, QueuePid}, Node} for a queue that a client has tried to use. Use is `name` or `publish`.
@@ -57,9 +58,15 @@ loop(Nodes, Traced) ->
         {trace_ts, _Client, call, {_, Function, Arguments}, _} ->
             [ets:insert(rmqcluster_demand, {{Use, Pid}, node(Pid)})
                 || {Use, Pid} <- uses(Function, Arguments), is_pid(Pid), lists:member(node(Pid), Nodes)],
-            loop(Nodes, Traced);
+            loop(Nodes, unless_flooded(Traced));
         _ -> loop(Nodes, Traced)
     end.
+
+%% Ends the traces if they come faster than this job reads them, and returns the members that are still traced. The next
+%% `listen` sets them again, within a second. A client that needs a queue keeps trying, so it is seen then.
+unless_flooded(Traced) ->
+    {_, Waiting} = process_info(self(), message_queue_len),
+    case Traced =/= [] andalso Waiting > mailbox_max() of true -> trace([]), []; false -> Traced end.
 
 %% Changes the traces if the members have changed. After a failure, the next message tries again.
 follow(Nodes, Nodes) -> loop(Nodes, Nodes);
