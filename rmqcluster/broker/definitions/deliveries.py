@@ -6,14 +6,16 @@ further operator policies for those and keeps them up to date; see `erlang/deliv
 
 from collections.abc import Mapping
 
-from rmqcluster.broker.erlang import COMPILE, as_json, function, json_call, modules_in
+from rmqcluster.broker.erlang import as_json, json_answer
+from rmqcluster.broker.erlang.modules import Modules
 
 PREFIX = "rmqcluster-unlimited"  # how the names of the derived policies begin
 SECONDS = 45.0  # the deadline for `RENEW`, which compiles two modules the first time
+_MODULES = Modules("rmqcluster_deliveries", "deliveries/*", is_resident=True)
+_HAS_DEFAULT_LIMIT = "element(1, string:to_integer(rabbit_misc:version())) >= 4"
+_RENEW = _MODULES.run(f"ok =:= rmqcluster_deliveries:renew({as_json(PREFIX)})")
 # Has this broker take over that work, and check every virtual host again. It is safe to repeat.
-RENEW = json_call(
-    function("deliveries/renew"), COMPILE, f"fun() -> {as_json(modules_in('deliveries'))} end", as_json(PREFIX)
-)
+RENEW = json_answer(f"{_HAS_DEFAULT_LIMIT} andalso {_RENEW}")
 
 
 def is_derived(row: Mapping[str, object]) -> bool:

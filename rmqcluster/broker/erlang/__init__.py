@@ -1,8 +1,8 @@
 """Holds all of rmqcluster's Erlang, and builds the expressions and commands that run it on a broker.
 
-A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps. Every other file holds one `fun`, which
-is interpreted rather than loaded. It gets its values, and the funs of other files, as arguments. Names from the cluster
-are passed as encoded JSON (`as_json`), so the name of a queue or node can never become code.
+A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps (`modules.py`). Every other file holds
+one `fun`, which is interpreted rather than loaded. It gets its values, and the funs of other files, as arguments. Names
+from the cluster are passed as encoded JSON (`as_json`), so the name of a queue or node can never become code.
 """
 
 import base64
@@ -63,11 +63,6 @@ def function(name: str) -> str:
     return function_in(DIRECTORY / f"{name}.erl")
 
 
-def modules_in(directory: str) -> list[str]:
-    """Return the sources of the modules in a directory of this package. A supervisor has to call it at import time."""
-    return [path.read_text() for path in sorted((DIRECTORY / directory).glob("rmqcluster_*.erl"))]
-
-
 def called(fun: str, *arguments: str | int) -> str:
     """Return the Erlang that calls `fun`.
 
@@ -102,7 +97,7 @@ def compiled_if_wide(expression: str, queues_min: int = COMPILED_QUEUES_MIN) -> 
     The interpreter is slow at work for each queue. Use this only for a constant: each text becomes a module of its own.
     """
     module = f"rmqcluster_compiled_{hashlib.sha256(expression.encode()).hexdigest()[:12]}"
-    return f"{called(_COMPILED_IF_WIDE, COMPILE, module, quoted(expression), queues_min)}."
+    return f"{called(_COMPILED_IF_WIDE, LOAD, module, quoted(expression), queues_min)}."
 
 
 def asking(fun: str, seconds: float) -> str:
@@ -121,7 +116,7 @@ def as_json(value: object) -> str:
     return f'rabbit_json:decode(base64:decode(<<"{base64.b64encode(json.dumps(value).encode()).decode()}">>))'
 
 
-COMPILE = function("compile_module")
+LOAD = function("load")
 ON_NODES = function("on_nodes")
 _ASKING = function("asking")
 _COMPILED_IF_WIDE = function("compiled_if_wide")

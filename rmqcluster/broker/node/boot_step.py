@@ -9,7 +9,8 @@ The same script loads `erlang/queue_types/`, which has to be in place before the
 from pathlib import Path
 
 from rmqcluster.base.atomic import write_file
-from rmqcluster.broker.erlang import COMPILE, called, function, modules_in, quoted
+from rmqcluster.broker.erlang import called, function
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.cluster.core.versions import NEWEST, series
 
@@ -18,8 +19,15 @@ OLDEST_RABBITMQ = (3, 13)
 # is named on the command line, which they do not get.
 _RUN_SCRIPT = "[file:script(Script)||{ok,[[Script]]}<-[init:get_argument(rmqcluster_boot_step)]]"
 FLAGS = f"-eval {_RUN_SCRIPT}"
-_MODULES = (*modules_in("stale"), *modules_in("queue_types"))
-_SCRIPT = called(function("stale/install"), COMPILE, f"[{', '.join(map(quoted, _MODULES))}]")
+# A set of its own, because it is copied to brokers that were booted without this step.
+_IDENTITY = Modules("rmqcluster_stale_identity", "shared/rmqcluster_stale_identity", is_resident=True)
+_STEPS = Modules(
+    "rmqcluster_stale",
+    *("stale/rmqcluster_*", "queue_types/*", "shared/rmqcluster_code", "shared/rmqcluster_removal"),
+    is_resident=True,
+)
+_LOAD = f"fun() -> {_IDENTITY.run(_STEPS.run('ok'))} end"
+_SCRIPT = called(function("stale/install"), _LOAD, f"[{', '.join(_STEPS.names)}]")
 
 
 def write(directory: Path, boot: Boot, version: str | None) -> list[str]:

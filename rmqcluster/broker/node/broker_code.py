@@ -4,15 +4,13 @@ Those modules convert queues and move messages. `conversion_steps.py` and `mover
 """
 
 from collections.abc import Callable
-from functools import cache
 from typing import Any
 
-from rmqcluster.broker.erlang import COMPILE, as_json, function, json_call, modules_in, quoted
+from rmqcluster.broker.erlang import as_json, json_answer, quoted
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues import room
 
 Evaluate = Callable[[str, str, float], Any]  # takes a node, an expression and a timeout; returns the JSON result
-
-_CALL = function("conversion/run")
 
 # A generated module that gives the Erlang code our limits for free disk space, so that the mover judges room by
 # the same values as a conversion's plan.
@@ -24,18 +22,13 @@ reserve() -> {room.RESERVE}.
 allow_unknown_disk() -> '{room.ALLOW_UNKNOWN_DISK}'.
 unknown_disk_remedy() -> {quoted(room.UNKNOWN_DISK_REMEDY)}.
 """
+MODULES = Modules(
+    "rmqcluster_conversion",
+    *("conversion/rmqcluster_*", "shared/rmqcluster_code", "shared/rmqcluster_fifo"),
+    generated=_ROOM,
+)
 
 
 def call(module: str, *arguments: object) -> str:
     """Return the expression that calls the function `run` of this Erlang module. Arguments and result are JSON."""
-    return json_call(_CALL, COMPILE, as_json(_sources()), as_json(module), as_json(arguments))
-
-
-@cache
-def _sources() -> list[str]:
-    """Return the sources of all the modules.
-
-    Every call sends all of them. Loading a different set would replace the code of a running conversion's *fence*,
-    which keeps clients out of its vhost.
-    """
-    return [_ROOM, *modules_in("conversion")]
+    return json_answer(MODULES.run(f"apply({module}, run, {as_json(arguments)})"))

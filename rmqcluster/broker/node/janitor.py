@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from typing import Any
 
-from rmqcluster.broker.erlang import COMPILE, as_json, function, json_call, modules_in
+from rmqcluster.broker.erlang import as_json, json_answer
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues.temporary import JanitorNote
 
 DEADLINE_SECONDS = 90.0
 STALL_SECONDS = 1.0  # how long after the grace period the janitor drops the link to a frozen broker
-_SOURCES = modules_in("janitor")
-_ENSURE = function("janitor/ensure")
+_MODULES = Modules("rmqcluster_janitor", "janitor/*", is_resident=True)
 
 
 def ensure(
@@ -31,6 +31,6 @@ def ensure(
     if drops_links is None:
         drops_links = removes_unreachable
     silence_ms = round(1000 * (peer_timeout_seconds + STALL_SECONDS)) if drops_links and peer_timeout_seconds > 0 else 0
-    sources = f"fun() -> {as_json(_SOURCES)} end"
-    expression = json_call(_ENSURE, COMPILE, sources, as_json(removes_queues), as_json(removes_unreachable), silence_ms)
+    start = f"rmqcluster_janitor:ensure({as_json(removes_queues)}, {as_json(removes_unreachable)}, {silence_ms})"
+    expression = json_answer(_MODULES.run(f"ok = {start}, rmqcluster_janitor:notes()"))
     return [JanitorNote(*row) for row in read_json(expression, deadline_seconds=DEADLINE_SECONDS)]

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from rmqcluster.broker.erlang import ON_NODES, as_json, called, function, json_answer, quoted
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues.facts import QueueFacts, ReplicaName
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 
@@ -22,9 +23,15 @@ FOLLOW_SECONDS = 30.0  # to check all segments of a stream for a gap
 TOOL_SECONDS = 20.0  # what the command-line tool that evaluates an expression may add to its time
 _DOWN_PARTS = function("parts/down_parts")
 _COUNT_TRY = function("parts/count_try")
-_START = f"fun(Asked) -> {called(function('parts/start_parts'), 'Asked', function('streams/start_coordinator'))} end"
-_SETTLE = function("replicas/settle_unlisted")
-_REBUILD = {PartKind.REPLICA: function("parts/rebuild_replica"), PartKind.STREAM: function("streams/rebuild_replica")}
+_REMOVAL = Modules("rmqcluster_removal", "shared/rmqcluster_removal")
+_START_COORDINATOR = f"fun() -> {_REMOVAL.run(called(function('streams/start_coordinator')))} end"
+_START = f"fun(Asked) -> {called(function('parts/start_parts'), 'Asked', _START_COORDINATOR)} end"
+_SETTLE = f"fun(Asked) -> {_REMOVAL.run(called(function('replicas/settle_unlisted'), 'Asked'))} end"
+_REBUILD_REPLICA = _REMOVAL.run(called(function("parts/rebuild_replica"), "VHost", "Name"))
+_REBUILD = {
+    PartKind.REPLICA: f"fun(VHost, Name) -> {_REBUILD_REPLICA} end",
+    PartKind.STREAM: function("streams/rebuild_replica"),
+}
 _IS_UNBROKEN = function("streams/is_unbroken")
 
 

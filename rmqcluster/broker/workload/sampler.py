@@ -3,11 +3,11 @@
 The measuring is done by the *meter*: the Erlang modules in `erlang/meter/`, which are loaded into every broker.
 """
 
-import hashlib
 from collections.abc import Callable
 from typing import Any
 
-from rmqcluster.broker.erlang import COMPILE, as_json, function, json_call, modules_in
+from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.workload.answer import parse
 from rmqcluster.cluster.core.workload import intended
 from rmqcluster.cluster.core.workload.sample import Sample
@@ -15,14 +15,9 @@ from rmqcluster.errors import CommandFailed
 
 SAMPLE_SECONDS = 20.0  # 13 s for members that hang, plus the time of the tool that evaluates the expression
 LOAD_SECONDS = 60.0
-_MODULES = "rmqcluster_meter"
-_SOURCES = modules_in("meter")
-# The modules are named after a hash of their source, so that each release has its own. Replacing a module's code
-# would kill a queue that is running the old one.
-_PREFIX = f"{_MODULES}_{hashlib.sha256(''.join(_SOURCES).encode()).hexdigest()[:8]}"
-
-_TAKE = function("meter/take")
-_LOAD = function("meter/load")
+_METER = Modules("rmqcluster_meter", "meter/rmqcluster_*", "shared/rmqcluster_code", "shared/rmqcluster_fifo")
+_TAKE = _METER.renamed(function("meter/take"))
+_LOAD = json_answer(_METER.run("rmqcluster_code:copy(rmqcluster_meter, nodes())"))
 
 
 class Sampler:
@@ -42,7 +37,7 @@ class Sampler:
         # the sample even if another member still lacks it.
         answer = self._take_if_loaded("[node() | nodes()]", options)
         if answer is None:
-            self._load()
+            self._read_json(_LOAD, deadline_seconds=LOAD_SECONDS)
             answer = self._take_if_loaded("[node()]", options)
         try:
             return parse(answer)
@@ -54,11 +49,4 @@ class Sampler:
 
     def _take_if_loaded(self, nodes: str, options: str) -> Any:
         """Take a sample, or return None if any of `nodes`, an Erlang expression, has not loaded the meter."""
-        expression = json_call(_TAKE, f"{_PREFIX}_sample", nodes, options)
-        return self._read_json(expression, deadline_seconds=SAMPLE_SECONDS)
-
-    def _load(self) -> None:
-        """Compile the meter under this release's module names, and load it into the brokers."""
-        sources = [source.replace(_MODULES, _PREFIX) for source in _SOURCES]
-        expression = json_call(_LOAD, COMPILE, _PREFIX, as_json(sources))
-        self._read_json(expression, deadline_seconds=LOAD_SECONDS)
+        return self._read_json(json_call(_TAKE, nodes, options), deadline_seconds=SAMPLE_SECONDS)

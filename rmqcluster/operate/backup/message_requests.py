@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Any
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
-from rmqcluster.broker.erlang import COMPILE, as_json, called, function, modules_in
+from rmqcluster.broker.erlang import called
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.node.relay import Relay
 from rmqcluster.cluster.core.versions import series
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, OperationRefused
@@ -59,7 +60,8 @@ class _Brokers:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._relay: Relay | None = None
-        self._expression = called(function("backup/serve"), COMPILE, as_json(modules_in("backup")), "Relay") + "."
+        modules = Modules("rmqcluster_backup", "backup/rmqcluster_*", "shared/rmqcluster_fifo")
+        self._expression = modules.run(called("rmqcluster_backup:serve", "Relay")) + "."
 
     def close(self) -> None:
         if self._relay is not None:

@@ -57,7 +57,7 @@ class Tools:
                 for node in nodes["running"]
             }
             return {**nodes, "queues": [row], "parts": parts}
-        if "nobody@nowhere" in expression:
+        if "members_are_changing" in expression:
             node = next(one for one in (A, B, C) if as_json([one]) in expression)
             self.done.append(f"settle {node}")
             self.unlisted -= {node} if self.works else set()

@@ -10,6 +10,7 @@ import pika
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient, api_path
+from rmqcluster.broker.node.broker_code import MODULES
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
@@ -54,7 +55,7 @@ class Member:
         """The value of the last one, as text."""
         code = f'base64:encode(rabbit_json:encode(list_to_binary(io_lib:format("~0p", [begin {statements} end])))).'
         remote = Remote(self.settings, self.cluster.environment(1), [])
-        return remote.evaluate(self.settings.node, self.settings.cookie, code, PATIENCE_SECONDS)
+        return remote.evaluate(self.settings.node, self.settings.cookie, MODULES.renamed(code), PATIENCE_SECONDS)
 
     def steps(self, run):
         session = Session()

@@ -9,6 +9,7 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient, api_path
+from rmqcluster.broker.node.broker_code import MODULES
 from tests.support.clusters.cluster import Cluster
 
 PLUGINS = [f"rabbitmq_{name}_exchange" for name in ("consistent_hash", "recent_history", "jms_topic", "random")]
@@ -62,7 +63,7 @@ class Vhost:
 
     def evaluate(self, code):
         names = f'R = fun(Kind, Name) -> rabbit_misc:r(<<"{self.name}">>, Kind, list_to_binary(Name)) end'
-        return self.member.ctl(1, "eval", f"{names}, {code}.")
+        return self.member.ctl(1, "eval", f"{names}, {MODULES.renamed(code)}.")
 
 
 @pytest.fixture(scope="module")

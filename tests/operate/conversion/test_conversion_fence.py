@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -15,7 +16,7 @@ from rmqcluster.broker.replicas import plugin_tables
 from rmqcluster.cluster.core.queues.helpers import JOURNAL, helper_name
 from rmqcluster.cluster.core.versions import is_older
 from tests.operate.conversion.fence_rig import USER, Member, Shop
-from tests.support import other_protocols
+from tests.support import other_protocols, releases
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.other_protocols import AMQP_OPEN, MQTT_ACCEPTED, MQTT_BAD_LOGIN, MQTT_PUBLISH
@@ -354,6 +355,28 @@ def fenced(shop):
     finally:
         member.evaluate("rmqcluster_fence:lift()")
     wait_until(lambda: member.evaluate(hooks) == before, PATIENCE_SECONDS, "the hooks are removed")
+
+
+def test_the_fence_of_the_previous_release_is_taken_over(member, shop, tmp_path):
+    """Its gate keeps running its own code, and suspends a queue that dead-letters for this release's steps."""
+    shop.fill("orders", 20)
+    shop.fill(
+        "late", 1, {"x-message-ttl": 600_000, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "orders"}
+    )
+    load = "from rmqcluster.broker.node import broker_code as c; print(c.call('rmqcluster_conversion', 'survey', 0, 0))"
+    loading = releases.python(releases.unpack(releases.PREVIOUS, tmp_path), os.environ, "-c", load)
+    member.evaluate(loading.strip().removesuffix("."))
+    member.evaluate(f"""'rmqcluster_fence':raise_gate(#{{vhost => <<"{shop.vhost}">>, wave => []}})""")
+    gate = member.evaluate("whereis(rmqcluster_gate)")
+    member.steps("").is_mandated()  # loads this release's modules
+    late = f'amqqueue:get_pid(hd(rmqcluster_queues:lookup(rabbit_misc:r(<<"{shop.vhost}">>, queue, <<"late">>))))'
+
+    parked_in = member.evaluate(f"rmqcluster_fence:hold([{late}]), process_info({late}, current_function)")
+    assert parked_in == "{current_function,{rmqcluster_fence,parked,2}}"
+    assert member.evaluate("rmqcluster_fence:hold([]), whereis(rmqcluster_gate)") == gate
+    succeeded(shop.convert("orders", "--yes"))
+    assert member.evaluate("whereis(rmqcluster_gate)") == "undefined"
+    assert (shop.types()["orders"], shop.take("orders")) == ("quorum", list(range(20)))
 
 
 def await_waiting_logins(member, count):

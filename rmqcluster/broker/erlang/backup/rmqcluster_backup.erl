@@ -10,6 +10,7 @@ batch_bytes() -> 4 * 1024 * 1024.
 patience_ms() -> 60000.
 
 serve(Relay) ->
+    group_leader(whereis(init), self()),  % the caller's is on the node of the command
     put(relay, Relay),
     put(relay_monitor, monitor(process, Relay)),
     {ok, Version} = application:get_key(rabbit, vsn),

@@ -9,6 +9,7 @@
 -module(rmqcluster_backup_quorum).
 -export([read/2, replicas/1]).
 -import(rmqcluster_backup, [batch_bytes/0, batch_messages/0, fail/2]).
+-import(rmqcluster_fifo, [index/1, body_bytes/1, returns/1]).
 
 answer_ms() -> 20000.
 row_bytes() -> 11.
@@ -111,43 +112,14 @@ listing(Server, After) ->
     (maps:with([applied, dead_letters], Listing))#{rows => Rows, unlisted => Unlisted}.
 
 %% Collects unsorted runs of rows. This holds up the queue, so it walks the long lists once, and builds none.
-%% The positions are those of the record rabbit_fifo in the machine versions 4 to 8.
-runs(#{machine_state := Machine, last_applied := Applied}, After) when tuple_size(Machine) =:= 18 ->
-    [Config, Ready, Total, Returns] = [element(Position, Machine) || Position <- [2, 3, 4, 5]],
-    [Consumers, DeadLetters, Waiting, Delayed] = [element(Position, Machine) || Position <- [10, 12, 15, 18]],
-    Held = [case Entry of {_Deadline, Message} -> Message; Message -> Message end
-        || {_, Consumer} <- maps:to_list(Consumers) ++ Waiting, Entry <- maps:values(element(5, Consumer))],
-    Dead = dead_letters(DeadLetters),
-    Lists = [Held, lqueue:to_list(Returns), delayed(Delayed), Dead | ready(Ready)],
-    #{runs => [rows(List, After) || List <- Lists], total => Total + length(Dead), applied => Applied,
-        dead_letters => element(5, Config) =/= undefined}.
-
-ready({rabbit_fifo_q, {HighIn, HighOut}, {In, Out}, _, _}) -> [HighIn, HighOut, In, Out];
-ready({pq, Buckets, _, _}) -> [List || {_, In, Out} <- maps:values(Buckets), List <- [In, Out]].
-
-delayed({delayed, Tree, _, _}) -> gb_trees:values(Tree);
-delayed([]) -> [].
-
-%% Returns the dead letters that wait for their target's confirm.
-dead_letters({rabbit_fifo_dlx, Consumer, Discards, _, _, _}) ->
-    Sent = case Consumer of undefined -> []; {dlx_consumer, _, _, CheckedOut, _} -> maps:values(CheckedOut) end,
-    [Message || [_Reason | Message] <- Sent ++ lqueue:to_list(Discards)].
+runs(#{machine_state := Machine, last_applied := Applied}, After) ->
+    {Lists, Total} = rmqcluster_fifo:messages(Machine),
+    #{runs => [rows(List, After) || List <- Lists], total => Total, applied => Applied,
+        dead_letters => rmqcluster_fifo:has_dead_letter_exchange(Machine)}.
 
 rows(Messages, After) ->
-    << <<(index(Message)):48, (body_bytes(Message)):32, (returned(Message))>> || Message <- Messages,
+    << <<(index(Message)):48, (body_bytes(Message)):32, (min(1, returns(Message)))>> || Message <- Messages,
         index(Message) > After >>.
-
-%% A message is [Index | Header]. RabbitMQ 4.3 packs a small one's size and its index of 44 bits into one integer.
-index([Index | _]) -> Index;
-index(Packed) -> Packed band (1 bsl 44 - 1).
-
-body_bytes([_ | #{size := Size}]) -> Size;
-body_bytes([_, Size | _Expiry]) -> Size;
-body_bytes([_ | Size]) -> Size;
-body_bytes(Packed) -> Packed bsr 44.
-
-returned([_ | #{acquired_count := _}]) -> 1;
-returned(_) -> 0.
 
 %% Sorts a run. The long ones are in order already, or in reverse order, and need no list.
 sorted(Run) ->

@@ -28,7 +28,7 @@ run(StepName, Run, Input) ->
         Step =:= renew orelse catch_up(),
         lists:member(Step, [survey, is_mandated, start, take_over]) orelse maps:get(<<"run">>, journal(), Run) =:= Run
             orelse throw({refused, "another command has taken the conversion over", []}),
-        lists:foreach(fun rmqcluster_tools:install/1, nodes()),
+        rmqcluster_tools:install(nodes()),
         lists:member(Step, [survey, is_mandated, renew]) orelse rmqcluster_mandate:obey(),
         #{answer => apply(rmqcluster_conversion, Step, [Run, Input])}
     catch

@@ -94,7 +94,7 @@ guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
 
 %% Raises the same fence on a member that has just appeared.
 pass_on(Fence, Node) ->
-    install(Node),
+    install([Node]),
     proc_lib:spawn(Node, rmqcluster_fence, gate, [Fence]).
 
 %% Installs the hooks that hold clients back, and closes the vhost's connections.
@@ -231,8 +231,10 @@ hold(Queues) ->
     Local = [Pid || Pid <- [case Queue of {Name, _} -> whereis(Name); _ -> Queue end || Queue <- Queues],
         is_pid(Pid), node(Pid) =:= node()],
     rmqcluster_gate ! {hold, Local},
-    ParkedOrDead = [undefined, {current_function, {rmqcluster_fence, parked, 2}}],
-    IsParked = fun(Pid) -> lists:member(process_info(Pid, current_function), ParkedOrDead) end,
+    %% The gate may have been raised by another release, whose module has another name.
+    IsParked = fun(Pid) -> case process_info(Pid, current_function) of
+        {_, Function} -> is_tuple(Function) andalso element(2, Function) =:= parked;
+        undefined -> true end end,
     await(fun() -> lists:all(IsParked, Local) end, "a queue on ~ts that dead-letters does not answer", [node()]),
     %% Wait until what they have already sent to other members has passed through RabbitMQ's delegate processes.
     [catch gen_server2:call({Delegate, Node}, {invoke, {erlang, is_pid, []}, #{Node => []}}, 5000)

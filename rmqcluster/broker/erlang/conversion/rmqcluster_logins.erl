@@ -33,7 +33,8 @@ unhook() ->
 
 %% Runs Fun under a mutex that is local to this member, so that installing and removing the hooks never overlap.
 %% The next vhost's gate may start, and call hook/0, while the previous gate's hooks are being removed.
-alone(Fun) -> global:trans({rmqcluster_logins, self()}, Fun, [node()]).
+%% Its name is quoted, so that all releases share it.
+alone(Fun) -> global:trans({'rmqcluster_logins', self()}, Fun, [node()]).
 
 backends() -> {ok, Backends} = application:get_env(rabbit, auth_backends), Backends.
 set_backends(Backends) -> application:set_env(rabbit, auth_backends, Backends).

@@ -32,7 +32,7 @@ move(Source, Target, Limit, Form) ->
     case {lookup(Source), lookup(Target)} of
         {[From], [To]} ->
             Node = amqqueue:qnode(From),
-            rmqcluster_tools:install(Node),
+            rmqcluster_tools:install([Node]),
             %% The slice gets a process of its own. When that ends, the source requeues what was not acknowledged.
             erpc:call(Node, rmqcluster_mover, slice, [From, To, Limit, Form], slice_ms() + 4 * answer_ms());
         {[], _} -> #{messages => 0, bytes => 0, left => 0, stop => stop(missing, "~ts is gone", Source)};
@@ -41,6 +41,7 @@ move(Source, Target, Limit, Form) ->
 
 %% Runs one slice, on the source queue's member.
 %% The lock preserves the messages' order if a command begins while the last slice of a killed one is still running.
+%% Its name is quoted, so that all releases share it.
 slice(From, To, Limit, Form) ->
     Name = amqqueue:get_name(From),
     Mover = #{from => From, to => To, form => Form, queues => rabbit_queue_type:init(), arrived => [], sent => #{},
@@ -51,7 +52,7 @@ slice(From, To, Limit, Form) ->
             Ready -> batches(Mover#{left := min(Limit, Ready)}, now_ms() + slice_ms())
         catch throw:{stop, Stop} -> Mover#{stop := Stop} end
     end,
-    Final = case global:trans({{rmqcluster_mover, Name}, self()}, Batches, [node()], 6) of
+    Final = case global:trans({{'rmqcluster_mover', Name}, self()}, Batches, [node()], 6) of
         aborted -> Mover#{stop := stop(locked, "another command is moving the messages of ~ts", Name)};
         Result -> Result
     end,

@@ -123,14 +123,10 @@ is_user(Record) -> element(5, Record) > 0 orelse not lqueue:is_empty(element(4, 
 of_quorum(State) -> catch read_quorum(State).
 
 read_quorum(State) ->
-    Consumers = [Consumer || Map <- tuple_to_list(State), is_map(Map), Consumer <- maps:values(Map),
-        is_tuple(Consumer), element(1, Consumer) =:= consumer],
-    Held = [case Taken of {_Timeout, Message} -> Message; Message -> Message end
-        || Consumer <- Consumers, Taken <- maps:values(element(5, Consumer))],
-    true = length(Held) =:= rabbit_fifo:query_messages_checked_out(State),
-    Next = [Message || Position <- lists:seq(1, 50), {ok, Message} <- [rabbit_fifo:query_peek(Position, State)]],
+    Consumers = rmqcluster_fifo:consumers(State),
     Now = os:system_time(millisecond),
-    Expiring = fun(Messages) -> [{hd(Message), Expiry - Now} || Message <- Messages,
-        Expiry <- [rabbit_fifo:get_header(expiry, rabbit_fifo:get_msg_header(Message))], is_integer(Expiry)] end,
-    #{held => Expiring(Held), ready => [Ms || {_, Ms} <- Expiring(Next)],
-      users => [Pid || Consumer <- Consumers, Pid <- tuple_to_list(element(2, Consumer)), is_pid(Pid)]}.
+    Expiring = fun(Messages) -> [{rmqcluster_fifo:index(Message), Expiry - Now} || Message <- Messages,
+        Expiry <- [rmqcluster_fifo:expiry(Message)], is_integer(Expiry)] end,
+    #{held => Expiring([Message || {_, _, Held} <- Consumers, Message <- maps:values(Held)]),
+      ready => [Ms || {_, Ms} <- Expiring(rmqcluster_fifo:next(50, State))],
+      users => [Pid || {_, Pid, _} <- Consumers]}.

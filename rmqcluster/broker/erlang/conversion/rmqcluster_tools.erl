@@ -3,16 +3,10 @@
 -export([install/1, everywhere/2, exclusively/1, has_majority/0, in_parallel/2, await/3, aside/1, now_ms/0, user/0]).
 -export([catch_up/0, find/2]).
 
-%% Loads the conversion's modules on Node, unless it has the same ones already.
-install(Node) ->
-    {Sources, Modules} = Code = persistent_term:get(rmqcluster_code),
-    Call = fun(Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 10000) end,
-    IsThere = fun() -> element(1, Call(persistent_term, get, [rmqcluster_code, {none}])) =:= Sources end,
-    Load = fun() ->
-        [{module, _} = Call(code, load_binary, [Module, "", Binary]) || {Module, Binary} <- Modules],
-        Call(persistent_term, put, [rmqcluster_code, Code])
-    end,
-    IsThere() orelse global:trans({rmqcluster_code, self()}, fun() -> IsThere() orelse Load() end, [Node]).
+%% Loads the conversion's modules on those of Nodes that lack them.
+install(Nodes) ->
+    [throw({failed, "~ts does not load the code for a conversion", [Node]})
+        || Node <- rmqcluster_code:copy(rmqcluster_conversion, Nodes)].
 
 %% Calls a function of rmqcluster_fence on every connected member, and returns the results.
 everywhere(Function, Arguments) ->

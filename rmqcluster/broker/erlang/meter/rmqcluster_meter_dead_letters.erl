@@ -3,7 +3,7 @@
 %% With the strategy at-least-once, a quorum queue keeps each dead letter until its targets have confirmed it. A worker
 %% process forwards them, 32 at a time, so that many undeliverable ones hold up all others.
 -module(rmqcluster_meter_dead_letters).
--export([totals/1, since/2, held/1, with_blockages/2]).
+-export([totals/1, since/2, with_blockages/2]).
 -import(rmqcluster_meter_tools, [now_ms/0, attempt/1, setting/2]).
 
 asking_ms() -> 1000.  % for all workers together
@@ -26,17 +26,6 @@ since(Earlier, Totals) ->
     [#{type => Type, strategy => Strategy, reason => Reason, count => Count}
         || {{Type, Strategy, Reason} = Key, Total} <- maps:to_list(Totals),
            Count <- [Total - maps:get(Key, Earlier, Total)], Count > 0].
-
-%% Reads the state of a quorum queue's state machine, and returns {Count, Oldest} for the dead letters that it holds.
-%% Oldest is {Worker, Id}, which stays the same until that dead letter has arrived. It is `none` if there is none.
-held(State) ->
-    [Part] = [Field || Field <- tuple_to_list(State), is_tuple(Field), element(1, Field) =:= rabbit_fifo_dlx],
-    case {rabbit_fifo:query_stat_dlx(State), element(2, Part)} of
-        {{0, _}, _} -> {0, none};
-        {{Count, _}, {dlx_consumer, Worker, _, Forwarding, NextId}} ->
-            {Count, {Worker, lists:min([NextId | maps:keys(Forwarding)])}};
-        {{Count, _}, _} -> {Count, {no_worker, 0}}
-    end.
 
 %% Adds `held_at` to the probes of the queues whose oldest dead letter was there at the Earlier ones too.
 with_blockages(Probes, Earlier) ->

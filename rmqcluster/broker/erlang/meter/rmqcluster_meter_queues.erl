@@ -99,34 +99,20 @@ probe(rabbit_classic_queue, Queue, Ready, Unacknowledged, Earlier) ->
         held => [{Pid, length(Ids), hd(Ids)} || {Pid, Ids} <- Held]};
 probe(_, _, _, _, _) -> #{held => []}.
 
-%% Probes the state of a quorum queue's state machine, inside its replica. The record's layout depends on the release,
-%% so the consumers are found by their shape, and their messages are checked against the queue's own count.
+%% Probes the state of a quorum queue's state machine, inside its replica.
 probe_quorum(State) ->
-    Consumers = [{Key, Consumer}
-        || Field <- tuple_to_list(State), is_map(Field), {Key, Consumer} <- maps:to_list(Field),
-        is_tuple(Consumer), element(1, Consumer) =:= consumer, map_size(element(5, Consumer)) > 0],
-    CheckedOut = [{element(3, element(2, Consumer)), {Key, element(5, Consumer)}} || {Key, Consumer} <- Consumers],
+    CheckedOut = [{Pid, {Key, Messages}}
+        || {Key, Pid, Messages} <- rmqcluster_fifo:consumers(State), map_size(Messages) > 0],
     Held = [{Pid, lists:sum([map_size(Messages) || {_, Messages} <- OfProcess]),
              lists:min([{Key, lists:min(maps:keys(Messages))} || {Key, Messages} <- OfProcess])}
         || {Pid, OfProcess} <- maps:to_list(grouped(CheckedOut))],
-    true = lists:sum([Count || {_, Count, _} <- Held]) =:= rabbit_fifo:query_messages_checked_out(State),
-    Next = [Message || {ok, Message} <- [attempt(fun() -> rabbit_fifo:query_peek(1, State) end)]],
-    Returns = [returns(Message)
+    Next = [Message || [Message] <- [attempt(fun() -> rmqcluster_fifo:next(1, State) end)]],
+    Returns = [rmqcluster_fifo:returns(Message)
         || Message <- Next ++ [HeldMessage || {_, {_, Messages}} <- CheckedOut, HeldMessage <- maps:values(Messages)]],
-    {DeadLetters, OldestDeadLetter} = rmqcluster_meter_dead_letters:held(State),
-    #{held => Held, deliveries => lists:max([0 | Returns]), head_expires => lists:any(fun expires/1, Next),
+    {DeadLetters, OldestDeadLetter} = rmqcluster_fifo:dead_letters(State),
+    #{held => Held, deliveries => lists:max([0 | Returns]),
+      head_expires => lists:any(fun(Message) -> is_integer(rmqcluster_fifo:expiry(Message)) end, Next),
       held_dead_letters => DeadLetters, oldest_dead_letter => OldestDeadLetter}.
-
-%% Returns how often a message of a quorum queue has been returned. The header's shape depends on the release.
-returns({_Timeout, Message}) -> returns(Message);
-returns([_ | #{acquired_count := Count}]) -> Count;
-returns([_ | #{delivery_count := Count}]) -> Count;
-returns(_) -> 0.
-
-%% Tells whether a message of a quorum queue has an expiry time.
-expires([_ | #{expiry := Expiry}]) -> is_integer(Expiry);
-expires([_, _Size | Expiry]) -> is_integer(Expiry);
-expires(_) -> false.
 
 %% Returns {Process, Ids} for each process that holds messages of a classic queue, with the ids in order of delivery.
 classic_deliveries(Queue) ->

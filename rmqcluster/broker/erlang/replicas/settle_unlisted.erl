@@ -9,44 +9,17 @@
 %% `kept-replicas`: after a forced shrink, it may hold messages that the group lacks.
 fun(Queues) ->
     TimeoutMs = 3000,
-    %% Returns {member, Leader} or `outsider`, and fails if that is not certain.
-    Standing = fun({RaName, _} = Server, Listed) ->
-        {ok, Members, Leader} = ra:members(Listed, TimeoutMs),
-        case lists:member(Server, Members) of
-            true -> {member, Leader};
-            false ->
-                %% A leader looks at a change of members only once the last one is committed. This one changes nothing.
-                {error, not_member} = ra:remove_member(Leader, {RaName, 'nobody@nowhere'}, TimeoutMs),
-                %% A deposed leader would have answered the same, but it cannot get a majority for this query.
-                {ok, _, Leader} = ra:consistent_query(Leader, {erlang, is_map, []}, TimeoutMs),
-                {ok, Members, Leader} = ra:members(Leader, TimeoutMs),
-                outsider
-        end
-    end,
     %% Stops the replica, and checks that nobody has added it to the group meanwhile. Once stopped it confirms nothing,
     %% so from then on the group cannot come to depend on its files.
     Stop = fun({RaName, _} = Server, Listed) ->
         WasRunning = is_pid(whereis(RaName)),
         _ = ra:stop_server(quorum_queues, Server),
         undefined = whereis(RaName),
-        case catch Standing(Server, Listed) of
+        case catch rmqcluster_removal:standing(Server, Listed) of
             outsider -> ok;
             _ ->
                 _ = WasRunning andalso ra:restart_server(quorum_queues, Server),
                 error(members_are_changing)
-        end
-    end,
-    MoveAside = fun(UId) ->
-        DataDirectory = case erlang:function_exported(rabbit, data_dir, 0) of
-            true -> rabbit:data_dir();
-            false -> rabbit_mnesia:dir()
-        end,
-        Kept = filename:join([DataDirectory, "kept-replicas", UId]),
-        ok = filelib:ensure_dir(Kept),
-        case file:rename(ra_env:server_data_dir(quorum_queues, UId), Kept) of
-            ok -> logger:notice("rmqcluster: moved a replica that its queue does not count to ~ts", [Kept]);
-            %% An earlier try has moved it.
-            {error, enoent} -> ok
         end
     end,
     Settle = fun(VHost, Name) ->
@@ -59,14 +32,15 @@ fun(Queues) ->
         end,
         Listed = [{RaName, Node} || Node <- Nodes],
         UId = ra_directory:uid_of(quorum_queues, RaName),
-        case UId =:= undefined orelse lists:member(Server, Listed) orelse Standing(Server, Listed) of
+        case UId =:= undefined orelse lists:member(Server, Listed)
+            orelse rmqcluster_removal:standing(Server, Listed) of
             true -> ok;
             {member, {_, LeaderNode}} ->
                 erpc:call(LeaderNode, rabbit_quorum_queue, repair_amqqueue_nodes, [VHost, Name], TimeoutMs);
             outsider ->
                 Stop(Server, Listed),
                 UId = ra_directory:uid_of(quorum_queues, RaName),
-                MoveAside(UId),
+                rmqcluster_removal:set_aside(UId),
                 ok = ra:force_delete_server(quorum_queues, Server)
         end
     end,

@@ -7,7 +7,6 @@
 -export([hold/1, held/0, release/1, keep/1, retire/1, archive/1]).
 
 answer_ms() -> 5000.
-poll_ms() -> 20.
 
 %% Stops the replica, and keeps RabbitMQ from starting it or making another: Ra takes the watcher for its process.
 hold({RaName, UId} = Replica) ->
@@ -41,27 +40,12 @@ retire({RaName, UId} = Replica) ->
     {ok, _, Leader} = ra:consistent_query(hd([Server || Server <- Others, leads(Server)]), {erlang, is_tuple, []},
         answer_ms()),
     true = is_registered(Replica),
-    case ra:remove_member(Leader, {RaName, node()}, answer_ms()) of
-        {ok, _, Leader} -> ok;
-        {error, not_member} -> ok
-    end,
-    #{state := leader, term := Term, last_index := Last} = metrics(Leader),
-    await_commit(Leader, Term, Last, answer_ms() div poll_ms()),
+    rmqcluster_removal:leave({RaName, node()}, [Leader]),
     unlist(Resource, fun(Node) -> Node =:= node() end),
     archive(Replica).
 
-leads(Server) -> maps:get(state, metrics(Server)) =:= leader.
-
 %% RabbitMQ 3.13 has no `ra:key_metrics` with a timeout.
-metrics({_, Node} = Server) -> erpc:call(Node, ra, key_metrics, [Server], answer_ms()).
-
-%% Waits until the leader has committed this index. Fails if the term changes or it takes too long.
-await_commit(Leader, Term, Index, Tries) ->
-    case metrics(Leader) of
-        #{term := Term, commit_index := Committed} when Committed >= Index -> ok;
-        #{term := Term} when Tries > 0 -> timer:sleep(poll_ms()), await_commit(Leader, Term, Index, Tries - 1);
-        _ -> error(removal_not_committed)
-    end.
+leads({_, Node} = Server) -> maps:get(state, erpc:call(Node, ra, key_metrics, [Server], answer_ms())) =:= leader.
 
 %% Removes nodes from the queue's record, and fails if that cannot be stored.
 unlist(Resource, IsRemoved) ->
@@ -75,13 +59,11 @@ unlist(Resource, IsRemoved) ->
 
 %% Moves the files of a replica that no queue lists, and makes Ra forget it. Returns the directory that has them now.
 archive({RaName, UId} = Replica) ->
-    Kept = filename:join(rabbit:data_dir(), "kept-replicas"),
     true = is_registered(Replica),
     ok = ra:stop_server(quorum_queues, {RaName, node()}),
-    ok = filelib:ensure_path(Kept),
-    ok = file:rename(ra_env:server_data_dir(quorum_queues, UId), filename:join(Kept, UId)),
+    rmqcluster_removal:set_aside(UId),
     ok = ra:force_delete_server(quorum_queues, {RaName, node()}),
-    Kept.
+    rmqcluster_removal:kept_directory().
 
 %% Tells whether the name still belongs to this replica: a client may have declared it again since the survey.
 is_registered({RaName, UId}) -> ra_directory:uid_of(quorum_queues, RaName) =:= UId.

@@ -57,10 +57,9 @@ with_log(Other, Log, _) -> maps:merge(Other, Log).
 ask(Nodes, Function, Arguments, TimeoutMs) ->
     Call = fun(On) -> lists:zip(On, erpc:multicall(On, rmqcluster_stale_identity, Function, Arguments, TimeoutMs)) end,
     Replies = Call(Nodes),
-    %% A broker lacks the module until it has been booted by this release.
+    %% Rolling update from 0.18.2: its brokers lack the module. So does one that was booted for an adoption.
     Lacking = [Node || {Node, {error, {exception, undef, [{rmqcluster_stale_identity, _, _, _} | _]}}} <- Replies],
-    Code = persistent_term:get(rmqcluster_stale_identity),
-    erpc:multicall(Lacking, code, load_binary, [rmqcluster_stale_identity, "", Code], TimeoutMs),
+    rmqcluster_code:copy(rmqcluster_stale_identity, Lacking),
     [{Node, Answer} || {Node, {ok, Answer}} <- Replies ++ Call(Lacking)].
 
 %% Tells whether the queues' records are as current as they can be known to be.

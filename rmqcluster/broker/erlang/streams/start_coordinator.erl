@@ -8,14 +8,6 @@
 fun() ->
     Name = rabbit_stream_coordinator,
     Server = {Name, node()},
-    %% Removes this server from the group. The leader answers `not_member` only once the removal is committed.
-    Leave = fun Again(Others, Tries) ->
-        case whereis(Name) =:= undefined andalso ra:remove_member(Others, Server, 5000) of
-            false -> ok;
-            {error, not_member} -> ok;
-            _ when Tries > 0 -> timer:sleep(100), Again(Others, Tries - 1)
-        end
-    end,
     %% Tells whether the server on another broker is `running`, `lost` like this one, or in an `unknown` state.
     StateOf = fun({_, Node}) ->
         case {rpc:call(Node, erlang, whereis, [Name], 2000),
@@ -41,14 +33,17 @@ fun() ->
         [{_, FirstNode} | _] = Running = [Other || {Other, running} <- States],
         case length(Running) > length(Members) div 2 of
             true ->
-                Leave(Running, 20),
+                rmqcluster_removal:leave(Server, Running),
                 [ra:cast_aux_command(Other, maybe_resize_coordinator_cluster) || Other <- Running];
             false ->
                 %% So many servers are lost that the rest cannot remove one. Empty ones may then make up a bare
                 %% majority, but only if every surviving server runs. A leader needs all their votes, and so has the
-                %% longest log that is left.
+                %% longest log that is left. Waiting would bring back no other: the lost ones have been dropped.
                 true = lists:member(Server, Members),
                 false = lists:keymember(unknown, 2, States),
+                %% The lost servers may have admitted one of which the survivors know nothing, and whose log is longer.
+                [_ | _] = Nodes = try rabbit_nodes:list_members() catch error:undef -> rabbit_nodes:all() end,
+                [lost = StateOf({Name, Node}) || Node <- Nodes, not lists:member({Name, Node}, Members)],
                 StartEmpty(FirstNode, Members)
         end
     end,

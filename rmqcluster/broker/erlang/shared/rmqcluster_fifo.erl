@@ -1,0 +1,74 @@
+%% Reads the state of a quorum queue's state machine, `rabbit_fifo`, for what none of RabbitMQ's functions tells. This
+%% is the only module that knows its layout. A function fails if it does not recognise that.
+%%
+%% A message is [Index | Header]. RabbitMQ 4.3 packs a small one's size and its index of 44 bits into one integer.
+-module(rmqcluster_fifo).
+-export([consumers/1, next/2, dead_letters/1, messages/1, has_dead_letter_exchange/1]).
+-export([index/1, body_bytes/1, expiry/1, returns/1]).
+
+%% Returns {Key, Process, MessagesById} for each active consumer. Their position in the state depends on the release, so
+%% they are found by their shape, and their messages are checked against the queue's own count.
+consumers(State) ->
+    Consumers = [{Key, element(3, element(2, Consumer)), held_by(Consumer)}
+        || Field <- tuple_to_list(State), is_map(Field), {Key, Consumer} <- maps:to_list(Field),
+           is_tuple(Consumer), element(1, Consumer) =:= consumer],
+    true = lists:sum([map_size(Held) || {_, _, Held} <- Consumers]) =:= rabbit_fifo:query_messages_checked_out(State),
+    Consumers.
+
+held_by(Consumer) ->
+    maps:map(fun(_, {_Deadline, Message}) -> Message; (_, Message) -> Message end, element(5, Consumer)).
+
+%% Returns the next ready messages, Count at most.
+next(Count, State) ->
+    [Message || Position <- lists:seq(1, Count), {ok, Message} <- [rabbit_fifo:query_peek(Position, State)]].
+
+%% Returns {Count, Oldest} for the dead letters that the queue holds. Oldest is {Worker, Id}, which stays the same until
+%% that dead letter has arrived. It is `none` if there is none.
+dead_letters(State) ->
+    case {rabbit_fifo:query_stat_dlx(State), element(2, dead_letter_state(State))} of
+        {{0, _}, _} -> {0, none};
+        {{Count, _}, {dlx_consumer, Worker, _, Forwarding, NextId}} ->
+            {Count, {Worker, lists:min([NextId | maps:keys(Forwarding)])}};
+        {{Count, _}, _} -> {Count, {no_worker, 0}}
+    end.
+
+dead_letter_state(State) ->
+    [Part] = [Field || Field <- tuple_to_list(State), is_tuple(Field), element(1, Field) =:= rabbit_fifo_dlx],
+    Part.
+
+%% Returns {Lists, Total}: every message that the queue holds in any way, and how many it claims to have. The long lists
+%% are the queue's own, so nothing large is built. The positions are those of the machine versions 4 to 8.
+messages(State) when tuple_size(State) =:= 18 ->
+    [Ready, Total, Returns, Consumers, Waiting, Delayed] = [element(At, State) || At <- [3, 4, 5, 10, 15, 18]],
+    Held = [Message || {_, Consumer} <- maps:to_list(Consumers) ++ Waiting, Message <- maps:values(held_by(Consumer))],
+    Dead = dead(dead_letter_state(State)),
+    {[Held, lqueue:to_list(Returns), delayed(Delayed), Dead | ready(Ready)], Total + length(Dead)}.
+
+ready({rabbit_fifo_q, {HighIn, HighOut}, {In, Out}, _, _}) -> [HighIn, HighOut, In, Out];
+ready({pq, Buckets, _, _}) -> [List || {_, In, Out} <- maps:values(Buckets), List <- [In, Out]].
+
+delayed({delayed, Tree, _, _}) -> gb_trees:values(Tree);
+delayed([]) -> [].
+
+dead({rabbit_fifo_dlx, Consumer, Discards, _, _, _}) ->
+    Sent = case Consumer of undefined -> []; {dlx_consumer, _, _, CheckedOut, _} -> maps:values(CheckedOut) end,
+    [Message || [_Reason | Message] <- Sent ++ lqueue:to_list(Discards)].
+
+has_dead_letter_exchange(State) -> element(5, element(2, State)) =/= undefined.
+
+%% Returns the index of a message's entry in the Raft log.
+index([Index | _]) -> Index;
+index(Packed) -> Packed band (1 bsl 44 - 1).
+
+body_bytes([_ | #{size := Size}]) -> Size;
+body_bytes([_, Size | _Expiry]) -> Size;
+body_bytes([_ | Size]) -> Size;
+body_bytes(Packed) -> Packed bsr 44.
+
+%% Returns the system time in milliseconds at which a message expires, or `undefined`.
+expiry(Message) -> rabbit_fifo:get_header(expiry, rabbit_fifo:get_msg_header(Message)).
+
+%% Returns how often a message has been returned.
+returns([_ | #{acquired_count := Count}]) -> Count;
+returns([_ | #{delivery_count := Count}]) -> Count;
+returns(_) -> 0.
