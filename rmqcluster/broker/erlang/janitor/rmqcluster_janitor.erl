@@ -58,8 +58,8 @@ is_temporary(Queue) ->
     amqqueue:get_type(Queue) =:= rabbit_classic_queue andalso is_pid(amqqueue:get_pid(Queue))
         andalso (is_pid(amqqueue:get_exclusive_owner(Queue)) orelse amqqueue:is_durable(Queue) =:= false).
 
-%% Takes queues of one member, and returns those that were started in a marked boot. A broker without a janitor, as
-%% under an earlier release, would leave its clients on a removed queue.
+%% Takes queues of one member, and returns those that were started in a marked boot. A broker whose janitor has not
+%% started would leave its clients on a removed queue.
 looked_after([]) -> [];
 looked_after([First | _] = Queues) ->
     Mark = rabbit_khepri:get(mark(amqqueue:qnode(First))),
