@@ -83,6 +83,30 @@ def test_the_inspection_and_the_meter_know_which_queues_refuse_publishers(rig: R
     assert (inspected, wait_until(metered, PATIENCE_SECONDS, "a sample of all queues")) == (expected, expected)
 
 
+def test_the_meter_reads_the_state_of_a_quorum_queue(rig: Rig) -> None:
+    def metered() -> bool:
+        sample = Sampler(rig.ctl.read_json, rig.settings.node).take(weigh_queues=False)
+        return [
+            ([held.messages for held in queue.holders], queue.deliveries, queue.held_dead_letters, queue.head_expires)
+            for queue in sample.queues
+            if queue.name == "probed"
+        ] == [([2], 1, 1, True)]
+
+    holding = {"x-dead-letter-exchange": "nowhere", "x-dead-letter-strategy": "at-least-once"}
+    with channel(rig) as client:
+        declare(client, "probed", "quorum", holding | {"x-overflow": "reject-publish", "x-message-ttl": 600_000})
+        for _ in range(4):
+            client.basic_publish("", "probed", b"")
+        client.basic_qos(prefetch_count=2)
+        deliveries = client.consume("probed", inactivity_timeout=PATIENCE_SECONDS)
+        dead, returned = (next(deliveries)[0].delivery_tag for _ in range(2))
+        client.basic_reject(dead, requeue=False)
+        client.basic_reject(returned, requeue=True)
+
+        wait_until(metered, PATIENCE_SECONDS, "two held messages, a redelivery, a dead letter and an expiry are seen")
+        client.queue_delete("probed")
+
+
 def test_what_a_delay_queue_delivers_is_no_dead_letter(rig: Rig) -> None:
     senders = {
         "by_ttl": {"x-message-ttl": 1000},
