@@ -114,7 +114,7 @@ def _read(file: Path) -> list[_Pattern]:
     """Return the patterns in a file, or none if there is no such file. Raises ConfigurationError."""
     if not os.path.isfile(file):  # noqa: PTH113 - pathlib's can raise
         return []
-    text = files.as_text(files.read_bytes(file), str(file), replace=True)
+    text = os.fsdecode(files.read_bytes(file)).removeprefix("\ufeff").replace("\r\n", "\n")  # Git takes any bytes.
     if "[[:" in text:
         advice = "Write the range out, or deploy from a repository on a host with git"
         raise ConfigurationError(f"{printable(str(file), 400)} has a class like [[:digit:]]. {advice}")
