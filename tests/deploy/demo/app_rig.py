@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster import __version__
 from rmqcluster.base.process.procfs import identify
 from rmqcluster.deploy.demo import acts, layout, state, tasks
 from rmqcluster.deploy.demo.state import APP_ROLE
@@ -23,7 +24,7 @@ def idle(monkeypatch, returned_ports, needs_erlang, needs_redis):
     with tempfile.TemporaryDirectory(prefix="rmq demo's ") as name:
         Path(name).chmod(0o755)
         made = acts.create(Path(name) / ".demo", 1, layout.find_owner(), {})
-        made = made.with_node(replace(made.node(1), supervisor=identify(os.getpid())))
+        made = made.with_node(replace(made.node(1), supervisor=identify(os.getpid()), release=__version__))
         state.save(made)
         monkeypatch.chdir(name)
         monkeypatch.delenv(layout.DIRECTORY_VARIABLE, raising=False)
