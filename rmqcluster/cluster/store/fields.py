@@ -200,7 +200,11 @@ _member_count = record(MemberCount, {node: "node", number: "messages"})
 _single_copies = record(
     SingleCopies,
     {number: "queues classic messages uncounted on_purpose", _short_texts: "largest"},
-    {number: "plugin_rows last_counted no_room", each(_member_count): "by_member", each(node): "without_type_choice"},
+    {
+        number: "plugin_rows last_counted no_room stay_classic",
+        each(_member_count): "by_member",
+        each(node): "without_type_choice",
+    },
 )
 _plugin_table = record(
     PluginTable,

@@ -81,7 +81,7 @@ def test_text_json_page_and_metrics_show_them_and_it_stays_healthy():
     assert all(part in status_text(found) for part in (line, CONVERT, "add_member"))
     counted = {"queues": 5, "classic": 4, "messages": 307, "uncounted": 0, "on_purpose": 1, "largest": names}
     remembered = {"last_counted": None, "by_member": [{"node": A, "messages": 307}]}
-    nothing_else = {"plugin_rows": 0, "no_room": 0, "without_type_choice": []}
+    nothing_else = {"plugin_rows": 0, "no_room": 0, "stay_classic": 0, "without_type_choice": []}
     assert found.as_json()["single_copies"] == counted | nothing_else | remembered
     page = page_html(found, A, (), 15, 0, outside=False)
     assert f"<code>{CONVERT}</code>" in page
