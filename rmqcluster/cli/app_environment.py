@@ -9,8 +9,7 @@ from shlex import quote
 
 import click
 
-from rmqcluster.cli.session import echo_json
-from rmqcluster.cli.terminal import say
+from rmqcluster.cli.terminal import echo_json, say
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,25 +10,20 @@ import threading
 from collections.abc import Callable, Iterable
 from contextlib import redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
-from rmqcluster.base.strict_json import parse_json
 from rmqcluster.cli.named_cluster import named
-from rmqcluster.cluster.control import members
+from rmqcluster.cli.session import deployment_of
 from rmqcluster.cluster.control.names import resolve
 from rmqcluster.cluster.status.format import short_name
-from rmqcluster.errors import StoreUnavailable, WrongArgument
-from rmqcluster.operate.queue_listing import list_queues
-from rmqcluster.operate.targets.base import ClusterTarget
+from rmqcluster.errors import RmqclusterError, WrongArgument
 from rmqcluster.operate.targets.choice import Endpoint, chosen
-from rmqcluster.operate.targets.local import DemoTarget, LocalTarget
 from rmqcluster.operate.targets.opening import open_target
-from rmqcluster.operate.targets.over_ssh import SshTarget
 
-if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
-    from rmqcluster.operate.targets.stack import StackTarget
+if TYPE_CHECKING:
+    from rmqcluster.cli.deployment import AnyDeployment
 
 T = TypeVar("T")
 SECONDS = 2.0
@@ -41,24 +36,31 @@ def member_names(context: click.Context, _parameter: click.Parameter, typed: str
 
     Short names are preferred to full node names, because bash ends a word at the `@` of a full name.
     """
-    nodes = _looked_up(context, _members)
+    nodes = _looked_up(context, lambda cluster: cluster.member_names())
     return _offers((_shortened(node, nodes) for node in nodes), typed) or _offers(nodes, typed)
 
 
 def full_member_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
     """Return the full node names that begin with `typed`, for a parameter that accepts no short name."""
-    return _offers(_looked_up(context, _members), typed)
+    return _offers(_looked_up(context, lambda cluster: cluster.member_names()), typed)
 
 
 def queue_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
     """Return the queue names that begin with `typed`. If the command was given a `vhost`, only that is searched."""
     vhost = context.params.get("vhost")
-    return _offers((name for queue_vhost, name in _looked_up(context, _queues) if vhost in (None, queue_vhost)), typed)
+    return _offers(
+        (
+            name
+            for queue_vhost, name in _looked_up(context, lambda cluster: cluster.queue_names())
+            if vhost in (None, queue_vhost)
+        ),
+        typed,
+    )
 
 
 def vhost_names(context: click.Context, _parameter: click.Parameter, typed: str) -> list[str]:
     """Return the virtual hosts that begin with `typed`. Only those that have a queue are known."""
-    return _offers((vhost for vhost, _ in _looked_up(context, _queues)), typed)
+    return _offers((vhost for vhost, _ in _looked_up(context, lambda cluster: cluster.queue_names())), typed)
 
 
 def _offers(names: Iterable[str], typed: str) -> list[str]:
@@ -85,62 +87,23 @@ def _shortened(node: str, nodes: list[str]) -> str:
     return node
 
 
-def _looked_up(context: click.Context, read: Callable[[ClusterTarget], list[T]]) -> list[T]:
+def _looked_up(context: click.Context, read: Callable[["AnyDeployment"], list[T]]) -> list[T]:
     """Call `read` on the cluster that the command line names, with all output suppressed, and return its result.
 
     The result is empty if that fails, or takes longer than `SECONDS`.
     """
     names: list[T] = []
+    try:
+        deployment = deployment_of(open_target(chosen(named(context), Endpoint.REDIS, Path.cwd(), os.environ)))
+    except RmqclusterError:  # Whatever goes wrong, here or below, the command itself reports it once it is run.
+        return names
 
     def look_up() -> None:
-        # Whatever goes wrong, the command itself reports it once it is run.
-        with suppress(Exception):
-            choice = chosen(named(context), Endpoint.REDIS, Path.cwd(), os.environ)
-            with open_target(choice) as target:
-                if not isinstance(target, SshTarget):  # a key press is no reason to log in to a host
-                    names.extend(read(target))
+        with suppress(Exception), deployment.target:
+            names.extend(read(deployment))
 
     thread = threading.Thread(target=look_up, name="completion", daemon=True)
     with redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
         thread.start()
         thread.join(SECONDS)
     return list(names)
-
-
-def _members(target: ClusterTarget) -> list[str]:
-    """Return the full node names of the cluster's members."""
-    if isinstance(target, DemoTarget):
-        return list(target.session.brokers)
-    if isinstance(target, LocalTarget):
-        return list(members.known(target.session.store.snapshot()))
-    from rmqcluster.deploy.swarm.facts import MEMBERS
-
-    inside = cast("StackTarget", target).inside
-    return [f"rabbit@{service}" for service in inside.engine.services(inside.stack) if service in MEMBERS]
-
-
-def _queues(target: ClusterTarget) -> list[tuple[str, str]]:
-    """Return the virtual host and the name of each queue."""
-    if not isinstance(target, LocalTarget):
-        return _stack_queues(cast("StackTarget", target))
-    try:
-        view = target.session.store.snapshot()
-    except StoreUnavailable:
-        view = None  # the brokers can list their queues without Redis
-    return [(queue.vhost, queue.name) for queue in list_queues(target.session, view).queues]
-
-
-def _stack_queues(target: "StackTarget") -> list[tuple[str, str]]:
-    """Return the virtual host and name of each queue of a stack, or nothing if no member runs on this host.
-
-    A temporary container is no alternative here: it would start too late, and be left behind.
-    """
-    from rmqcluster.deploy.swarm.engine import containers
-    from rmqcluster.deploy.swarm.facts import MEMBERS
-
-    engine = target.inside.engine
-    for service in MEMBERS:
-        if container := containers.local(engine, target.stack, service):
-            answer = containers.run(engine, container, ["rmqcluster", "queues", "--json"], SECONDS)
-            return [(str(queue["vhost"]), str(queue["name"])) for queue in parse_json(answer.out)]
-    return []

@@ -1,20 +1,28 @@
-"""Words how other people's clients connect, for `env` and for the end of `up`, on any platform."""
+"""Says how clients connect, for `env`, `haproxy`, `ui` and the end of `up`, on any kind of deployment."""
 
+import os
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from shlex import quote
 
-from rmqcluster.base.commands import Command
+import click
+
+from rmqcluster.base.commands import STATUS, Command
 from rmqcluster.base.steps import to_paste
+from rmqcluster.broker.conf import haproxy
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
+from rmqcluster.cli.terminal import say
 from rmqcluster.deploy.pki import client_trust
+from rmqcluster.errors import ExitCode, WrongArgument
+from rmqcluster.operate.targets.base import ClusterTarget
 
 # OpenSSL reads the first, and with it Python, Ruby and PHP. Node.js reads only the second.
 TRUST_VARIABLES = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS")
 # Makes Celery compare the certificate with the host in its URL. It keeps the first host that it has tried, so this
 # suits only members that share their names.
 CELERY_CHECKS_NAME = '{"server_hostname": None}'
+PORT_MAX = 65535
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,3 +69,27 @@ def trust_file(ca: Path, directory: Path) -> Path | None:
     except OSError as error:
         say_left_out(TRUST_VARIABLES[0], f"{error.strerror}: {error.filename}. Have your clients trust {ca}")
         return None
+
+
+def print_haproxy(setup: haproxy.ProxySetup, port_offset: int) -> int:
+    """Print a configuration for HAProxy that listens on the members' ports plus `port_offset`. Return the exit code.
+
+    Raises WrongArgument if that gives a port that is too high.
+    """
+    listeners = [replace(listener, port=listener.port + port_offset) for listener in setup.listeners]
+    if too_high := [listener.name for listener in listeners if listener.port > PORT_MAX]:
+        raise WrongArgument(f"--port-offset moves the port of {too_high[0]} beyond {PORT_MAX}. Give a smaller one")
+    click.echo(haproxy.configuration(replace(setup, listeners=listeners)), nl=False)
+    return int(ExitCode.OK)
+
+
+def print_consoles(target: ClusterTarget, consoles: Sequence[str], notes: Sequence[str]) -> int:
+    """Print the output of `ui`, open the first console if there is a display, and return the exit code.
+
+    Each of `consoles` has a member's name, and then its URL.
+    """
+    say("\n".join(consoles) or target.how_to_start() or f"no broker of {target.name} is seen to run. Type:  {STATUS}")
+    click.echo("\n".join(notes))
+    if consoles and os.environ.get("DISPLAY"):
+        click.launch(consoles[0].split()[1])
+    return int(ExitCode.OK if consoles else ExitCode.UNAVAILABLE)

@@ -24,8 +24,8 @@ JOBS = {
         "init": Listing("lifecycle.setup", "Write a stack's files and secrets into a directory."),
         "up": Listing("lifecycle.changes", "Start the cluster, or roll out what has changed."),
         "migrate": Listing("maintain.migrate", "Move in from another RabbitMQ, with its messages."),
-        "down": Listing("lifecycle.removal", "Stop the cluster and keep its data."),
-        "clean": Listing("lifecycle.removal", "Stop the cluster and remove its data."),
+        "down": Listing("lifecycle.changes", "Stop the cluster and keep its data."),
+        "clean": Listing("lifecycle.changes", "Stop the cluster and remove its data."),
         "build": Listing("lifecycle.setup"),
         "check": Listing("lifecycle.setup"),
         "adopt": Listing("maintain.adopt"),
@@ -72,7 +72,7 @@ JOBS = {
     "Applications": {
         "env": Listing("lifecycle.setup", "Print the settings that an application needs."),
         "app": Listing("lifecycle.changes", "Run your @task functions on the workers."),
-        "dev": Listing("demo.dev", "Run them in place on the demo, and reload after an edit."),
+        "dev": Listing("lifecycle.changes", "Run them in place on the demo, and reload after an edit."),
         "task": Listing("tasks.commands", "Submit, follow and define tasks."),
         "messages": Listing("messages.commands", "Look at, move, export and import the messages of a queue."),
         "purge": Listing("messages.purge"),
@@ -94,8 +94,8 @@ JOBS = {
     },
     "Try failures": {
         "drill": Listing("applications.drill"),
-        "kill": Listing("lifecycle.faults"),
-        "start": Listing("lifecycle.faults"),
+        "kill": Listing("lifecycle.changes"),
+        "start": Listing("lifecycle.changes"),
     },
     "Run as a service": {
         "entrypoint": Listing("main"),

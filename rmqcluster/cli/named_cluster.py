@@ -114,3 +114,8 @@ def _resolved(context: click.Context, words: Sequence[str]) -> tuple[list[str], 
         elif word != "--" or not isinstance(command, click.Group):
             break
     return path, command
+
+
+def running_command() -> str:
+    """Return the name of the running top-level command."""
+    return str(click.get_current_context().find_root().invoked_subcommand)

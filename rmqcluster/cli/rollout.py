@@ -1,29 +1,26 @@
-"""The options and steps that `up`, `scale`, `restart`, `rotate` and `app` share between the demo and Swarm.
+"""The options and steps that `up`, `scale`, `restart`, `rotate` and `app` share between the kinds of deployment.
 
-The steps are `show` for the plan, `agree` for the operator's consent, and `follow` for the rollout itself. Only Swarm
-uses `follow`: the demo runs its `Rollout` directly.
+The steps are `show` for the plan, `agree` for the operator's consent, and `follow` for the rollout itself.
 """
 
 import functools
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from rmqcluster.base.commands import Command
 from rmqcluster.cli import questions
-from rmqcluster.cli.runner import Question, RunOptions, confirm
-from rmqcluster.cli.session import echo_json
-from rmqcluster.cli.terminal import say, waiting_for
+from rmqcluster.cli.runner import F, Question, RunOptions, confirm
+from rmqcluster.cli.terminal import echo_json, say, waiting_for
 from rmqcluster.deploy.rollout.definitions import leaves_drift, with_correction
 from rmqcluster.deploy.rollout.loop import Rollout
 from rmqcluster.deploy.rollout.model import SIZES, Consent, Platform, RolloutPlan
 from rmqcluster.deploy.rollout.text import plan_text, refusal_text
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
 
-F = TypeVar("F", bound=Callable[..., Any])
 consent_option = click.option("--yes", is_flag=True, help="Agree to the steps that need consent.")
 reuse_secrets_option = click.option(
     "--reuse-secrets",
@@ -55,6 +52,16 @@ class PlanOptions:
     def shows_offers(self) -> bool:
         """Whether the plan offers safer settings, which only `up --plan` does."""
         return self.only_plan and self.offers_correction
+
+
+@dataclass(frozen=True, slots=True)
+class AppOptions:
+    """The application whose task functions `app` and `dev` run. A path is None if its option was not given."""
+
+    modules: tuple[str, ...]
+    source: str | None
+    secrets: str | None
+    env_file: str | None
 
 
 def plan_options(function: F) -> F:
@@ -92,7 +99,7 @@ def rotation_options(function: F) -> F:
 
 
 def app_options(function: F) -> F:
-    """Add `[MODULE]...`, `--from`, `--secrets` and `--env-file` to a command."""
+    """Add `[MODULE]...`, `--from`, `--secrets` and `--env-file` to a command, which passes them to `AppOptions`."""
     directory = click.Path(exists=True, file_okay=False)
     file = click.Path(exists=True, dir_okay=False)
     source_help = (

@@ -8,15 +8,16 @@ import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
 from rmqcluster.base.text import Say, printable
 from rmqcluster.cli import questions
-from rmqcluster.cli.session import F, echo_json
-from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
+from rmqcluster.cli.terminal import echo_json, ended_in_order, say, waiting_for
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True)

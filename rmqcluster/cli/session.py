@@ -1,60 +1,76 @@
-"""Decorators that give a command its cluster, and helpers that print its result.
+"""Decorators that give a command its cluster.
 
-There are two kinds of command that act on a cluster:
+There are three kinds of command that act on a cluster:
 
-- With `command_options`, it needs the cluster's network, and gets a `Session`. For a stack, it runs inside one of the
-  stack's containers, unless it gives a function `on_stack` to run in its place.
-- With `target_options`, it needs this host's files or Docker engine, and gets a `ClusterTarget`. It always runs on this
-  host.
-
-`over_ssh.py` says what each kind does for hosts that `up` deploys.
+- With `command_options`, it needs the cluster's network, and gets a `Session`. For a stack or for hosts over ssh, it
+  runs in a container or on a host.
+- With `target_options`, it runs on this host, and gets a `ClusterTarget` to send requests to.
+- With `deployment_options`, it runs on this host, and gets the `ClusterDeployment`, because its work differs by kind.
 """
 
-import json
+import pkgutil
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 import click
 
-from rmqcluster.cli import forwarding, over_ssh
-from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_option, stack_option
-from rmqcluster.cli.terminal import say
+from rmqcluster.base.hosting import Hosting
+from rmqcluster.cli import routes
+from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_option, running_command, stack_option
 from rmqcluster.deploy.releases import refuse_old
-from rmqcluster.errors import BrokerUnavailable, ExitCode, NotRunning, StoreUnavailable
 from rmqcluster.operate.session import Session as Session
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import Endpoint
-from rmqcluster.operate.targets.local import LocalTarget
-from rmqcluster.operate.targets.over_ssh import SshTarget
 
 if TYPE_CHECKING:
-    from rmqcluster.operate.targets.stack import StackTarget
+    from rmqcluster.cli.deployment import AnyDeployment
 
 F = TypeVar("F", bound=Callable[..., Any])
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON instead of text.")
 # These commands only read or stop a cluster, or work on this host's files. So its members may be of any release.
 FOR_ANY_RELEASE = frozenset(
     {"status", "health", "top", "queues", "history", "logs", "wait", "explain", "bundle", "monitor", "ui", "shell"}
-    | {"down", "clean", "kill", "init", "build", "render", "env", "haproxy"}
+    | {"debug", "down", "clean", "kill", "init", "build", "render", "env", "haproxy"}
 )
 
 
-def target_options(endpoint: Endpoint = Endpoint.REDIS) -> Callable[[F], F]:
-    """Return a decorator that adds `--demo` and `--stack`, and passes the `ClusterTarget` as the first argument.
+class DeploymentKind(NamedTuple):
+    """A kind of deployment. Its class is given by name, so that only the commands that use it import it."""
 
-    `endpoint` is the kind of server that the command connects to, whose settings help to choose the cluster.
-    """
+    deployment_class: str
+    route: Callable[[Any, routes.SessionCommand], Any]
 
-    def decorate(function: F) -> F:
-        def with_target(*args: Any, **options: Any) -> Any:
-            target = _supported_target(endpoint)
-            if isinstance(target, SshTarget):
-                over_ssh.refuse_unless_built()
-            return _with_start_advice(target, lambda: function(target, *args, **options))
 
-        return _choosing(with_target, function)
+KINDS = {
+    Hosting.DEMO: DeploymentKind("rmqcluster.cli.demo.deployment:Demo", routes.in_this_process),
+    Hosting.HOSTS: DeploymentKind("rmqcluster.cli.local.plain_hosts:PlainHosts", routes.in_this_process),
+    Hosting.SSH: DeploymentKind("rmqcluster.cli.hosts.deployment:SshHosts", routes.over_ssh),
+    Hosting.SWARM: DeploymentKind("rmqcluster.cli.swarm.deployment:Stack", routes.in_a_container),
+}
 
-    return decorate
+
+def deployment_of(target: ClusterTarget) -> "AnyDeployment":
+    """Return the deployment of the target's kind. Nothing is contacted."""
+    return cast("AnyDeployment", pkgutil.resolve_name(KINDS[target.hosting].deployment_class)(target))
+
+
+def target_options() -> Callable[[F], F]:
+    """Return a decorator that adds `--demo` and `--stack`, and passes the `ClusterTarget` as the first argument."""
+    return partial(_passing, lambda target: target)
+
+
+def deployment_options() -> Callable[[F], F]:
+    """Return a decorator that adds `--demo` and `--stack`, and passes the `ClusterDeployment` as the first argument."""
+    return partial(_passing, deployment_of)
+
+
+def _passing(first_argument: Callable[[ClusterTarget], object], function: F) -> F:
+    def with_cluster(**options: Any) -> Any:
+        target = _supported_target(Endpoint.REDIS)
+        return routes.with_start_advice(target, lambda: function(first_argument(target), **options))
+
+    return _choosing(with_cluster, function)
 
 
 def command_options(
@@ -64,21 +80,16 @@ def command_options(
 
     For a stack, the same command line runs in one of its containers instead, with copies of the files that it names. A
     command that has to do more than that gives `on_stack`, which is called on this host with the `StackTarget` in place
-    of the session. `endpoint` is as for `target_options`.
+    of the session. `endpoint` is the kind of server that the command connects to, whose settings help to choose the
+    cluster.
     """
 
     def decorate(function: F) -> F:
-        def with_session(*args: Any, **options: Any) -> Any:
+        def with_session(**options: Any) -> Any:
             target = _supported_target(endpoint)
-            if isinstance(target, LocalTarget):
-                return _with_start_advice(target, lambda: function(target.session, *args, **options))
-            if isinstance(target, SshTarget):
-                return over_ssh.forward(target, endpoint)
-            if on_stack is not None:
-                return on_stack(target, *args, **options)
-            arguments = forwarding.command_line(click.get_current_context())
-            part = "scheduler" if endpoint is Endpoint.DATABASE else "rabbitmq"
-            return forwarding.forward(cast("StackTarget", target), arguments, part)
+            on_manager = partial(on_stack, **options) if on_stack else None
+            command = routes.SessionCommand(partial(function, **options), endpoint, on_manager)
+            return KINDS[target.hosting].route(target, command)
 
         return json_option(_choosing(with_session, function))
 
@@ -88,22 +99,9 @@ def command_options(
 def _supported_target(endpoint: Endpoint) -> ClusterTarget:
     """Return the command's cluster. Raises OperationRefused if its members are too old for this command."""
     target = current_target(endpoint)
-    if click.get_current_context().find_root().invoked_subcommand not in FOR_ANY_RELEASE:
+    if running_command() not in FOR_ANY_RELEASE:
         refuse_old(target.running_releases(), target.hosting)
     return target
-
-
-def _with_start_advice(target: ClusterTarget, command: Callable[[], Any]) -> Any:
-    """Run the command. If it cannot reach the cluster because that is stopped, end by saying how to start it."""
-    try:
-        result = command()
-    except (BrokerUnavailable, StoreUnavailable) as error:
-        if advice := target.how_to_start():
-            raise NotRunning(f"{error}\n{advice}") from error
-        raise
-    if result == ExitCode.UNREACHABLE and (advice := target.how_to_start()):
-        warn(advice)
-    return result
 
 
 def _choosing(wrapper: Callable[..., Any], function: F) -> F:
@@ -117,18 +115,3 @@ def _choosing(wrapper: Callable[..., Any], function: F) -> F:
     wrapper.__click_params__ = parameters  # type: ignore[attr-defined]
     has_own_stack_option = any(STACK_OPTION in parameter.opts for parameter in parameters)
     return cast(F, demo_option(wrapper if has_own_stack_option else stack_option(wrapper)))
-
-
-def echo_json(document: object, *, indent: int | None = 2) -> None:
-    click.echo(json.dumps(document, indent=indent))
-
-
-def echo_result(as_json: bool, document: object, text: str) -> int:
-    """Print a command's result, as the JSON `document` or as `text`, and return the exit code for success."""
-    echo_json(document) if as_json else click.echo(text)
-    return int(ExitCode.OK)
-
-
-def warn(*lines: str) -> None:
-    """Print these lines on standard error."""
-    say("\n".join(lines), err=True)

@@ -4,6 +4,7 @@ Otherwise, output is plain text that scripts can read. NO_COLOR turns off all of
 imported only when it is needed. A `Part` is either text, or the rows of a table with its headings first.
 """
 
+import json
 import os
 import shutil
 import signal
@@ -18,6 +19,7 @@ import click
 from rmqcluster.base.text import Say
 from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.status.format import aligned
+from rmqcluster.errors import ExitCode
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
@@ -132,3 +134,18 @@ def is_terminal(stream: TextIO) -> bool:
 
 def _has_colours(stream: TextIO) -> bool:
     return is_terminal(stream) and not os.environ.get("NO_COLOR")
+
+
+def echo_json(document: object, *, indent: int | None = 2) -> None:
+    click.echo(json.dumps(document, indent=indent))
+
+
+def echo_result(as_json: bool, document: object, text: str) -> int:
+    """Print a command's result, as the JSON `document` or as `text`, and return the exit code for success."""
+    echo_json(document) if as_json else click.echo(text)
+    return int(ExitCode.OK)
+
+
+def warn(*lines: str) -> None:
+    """Print these lines on standard error."""
+    say("\n".join(lines), err=True)

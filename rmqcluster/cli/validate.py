@@ -24,8 +24,9 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.conf import review, validation
 from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.errors import ConfigurationError, ExitCode, StoreRefused, StoreUnavailable
 from rmqcluster.operate import host_service
+from rmqcluster.operate.session import Session
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,3 +119,20 @@ def _examine_service(dotenv: Path, findings: Findings) -> host_service.HostServi
                 findings.warnings += host_service.restart_warnings()
                 findings.refused += host_service.misread_lines(service)
     return service
+
+
+def examine_redis(session: Session) -> CheckResult:
+    """Check that Redis accepts the commands that members use.
+
+    A refusal is a problem. A Redis that is unreachable, or takes no writes for now, gives only a warning, because that
+    is no mistake in the configuration.
+    """
+    try:
+        session.store.try_commands()
+    except StoreRefused as error:
+        return CheckResult(problems=[str(error)])
+    except StoreUnavailable as error:
+        return CheckResult(warnings=[str(error)])
+    except ConfigurationError:
+        pass  # the check of the settings reports it
+    return CheckResult()

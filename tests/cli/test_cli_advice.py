@@ -25,7 +25,7 @@ PACKAGE = Path(rmqcluster.__file__).parent
 ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history", "NO_COLOR=1"))
 # A member's errors reach the operator as text, through `from_member`.
 OF_MEMBERS = ("broker/", "client/", "cluster/core/", "cluster/store/")
-NOT_ADVICE = {"cli/parts/local.py", "deploy/swarm/deploy/inside.py"}  # they speak of the shell that they open
+NOT_ADVICE = {"cli/demo/parts.py", "deploy/swarm/deploy/inside.py"}  # they speak of the shell that they open
 CONNECTION_NAME = "rmqcluster swarm up"  # in PostgreSQL's list of connections
 
 

@@ -98,7 +98,7 @@ def test_every_advised_command_is_for_this_kind_of_cluster(kind, monkeypatch, ca
     commands = advised(LineKind.COMMAND)
     ours = [command.removeprefix(program) for command in commands if command.startswith(program)]
     monkeypatch.setattr(Session, "settings", property(reach))
-    monkeypatch.setattr("rmqcluster.cli.demo.commands.requested", reach)
+    monkeypatch.setattr("rmqcluster.cli.demo.deployment.requested", reach)
     for owner, name in ((Engine, "__init__"), (state, "load"), (subprocess.Popen, "__init__"), (socket, "getaddrinfo")):
         monkeypatch.setattr(owner, name, reach)
 

@@ -50,8 +50,10 @@ LIBRARY = f"from rmqcluster.client import declare_queue; declare_queue('app1.pri
 
 
 def closing(output: str) -> list[str]:
-    """Return the lines with which `up` ends: those from the last empty one on."""
-    lines = f"\n{output.rstrip().rpartition(chr(10) * 2)[2]}".splitlines()
+    """Return the lines with which `up` ends: all after its progress, from the verdict or the health report on."""
+    start = re.search(r"^(HEALTHY|DEGRADED|UNAVAILABLE|Service Health|the cluster on .* is up)", output, re.MULTILINE)
+    assert start, output
+    lines = output[start.start() :].rstrip().splitlines()
     assert len(lines) <= LINES_MAX, output
     return lines
 

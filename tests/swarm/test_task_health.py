@@ -81,7 +81,8 @@ def test_a_wrong_database_password_is_reported_and_up_cures_it(stack: Stack) -> 
     wait_until(lambda: "password authentication failed" in notified(stack), SECONDS, "it is notified")
 
     stack.set(POSTGRES_PASS=PASSWORD)
-    assert "tasks: healthy" in stack.succeeds("up", "--yes")
+    stack.succeeds("up", "--yes")
+    assert "tasks: healthy" in stack.succeeds("health")
 
 
 def test_workers_that_were_scaled_to_zero_are_no_fault(stack: Stack) -> None:

@@ -25,7 +25,7 @@ def undeployed(three: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Stack:
 def stack(undeployed: Stack) -> Stack:
     """Deployed once, from another manager than the first; each test leaves it whole."""
     said = undeployed.make("up", host=undeployed.swarm.hosts[1])
-    assert "rabbitmq3: healthy" in said, said
+    assert "HEALTHY" in said, said
     return undeployed
 
 

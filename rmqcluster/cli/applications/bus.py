@@ -19,7 +19,8 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.cli.applications.brokers import bus_of, servers_of
 from rmqcluster.cli.durations import Seconds
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.targets.choice import Endpoint
 

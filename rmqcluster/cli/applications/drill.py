@@ -15,8 +15,8 @@ from rmqcluster.base.commands import STATUS
 from rmqcluster.cli.applications.brokers import servers_of
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.forwarding import command_line, has_terminal
-from rmqcluster.cli.session import Session, command_options, echo_result, warn
-from rmqcluster.cli.terminal import ended_in_order
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_result, ended_in_order, warn
 from rmqcluster.errors import BrokerUnavailable, ExitCode
 from rmqcluster.operate.targets.choice import Endpoint
 

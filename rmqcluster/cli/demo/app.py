@@ -8,6 +8,7 @@ from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.cli import connecting
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
 from rmqcluster.cli.connecting import ClientAccess
+from rmqcluster.cli.rollout import AppOptions
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.deploy.demo import acts, change, layout, proxy, state, tasks, upgrade
 from rmqcluster.deploy.demo.app import deploy
@@ -15,16 +16,22 @@ from rmqcluster.deploy.demo.state import APP_ROLE, DemoState
 from rmqcluster.errors import OperationRefused
 
 
-def run_app(modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None) -> None:
-    """Deploy the task functions of these modules to the demo's workers. `source` is the project's directory."""
-    project = Path(source or ".")
+def run_app(application: AppOptions) -> None:
+    """Deploy the task functions of the application to the demo's workers."""
+    project = Path(application.source or ".")
     demo_path = layout.default_directory()
     state.load(demo_path)  # raises if there is no demo
-    secrets_path = Path(secrets) if secrets else None
-    env_path = Path(env_file) if env_file else None
+    secrets_path = Path(application.secrets) if application.secrets else None
+    env_path = Path(application.env_file) if application.env_file else None
     with acts.exclusive(demo_path), ended_in_order(), waiting_for("the workers", say) as progress:
         demo = deploy(
-            state.load(demo_path), layout.find_owner(), progress, modules, project, secrets_path, env_file=env_path
+            state.load(demo_path),
+            layout.find_owner(),
+            progress,
+            application.modules,
+            project,
+            secrets_path,
+            env_file=env_path,
         )
     tasks.await_app_role(demo)
     say(f'to submit tasks, your application needs RMQCLUSTER_DATABASE_URL:  eval "$({DemoCommand("env")})"')

@@ -16,6 +16,7 @@ from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.watch.reading import ManagerFacts, read_everything
 from rmqcluster.cli.watch.survey import survey_output
+from rmqcluster.cluster.status.model import Status
 from rmqcluster.deploy.demo import change, layout, rabbitmq, rotation, state, upgrade
 from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.platform import NUMBERS, DemoPlatform, WantedDemo
@@ -34,7 +35,7 @@ from rmqcluster.operate.definitions.provisioning import provision_demo
 def new(link: Path, request: DemoRequest, options: PlanOptions) -> int:
     """Show the plan for a demo that does not exist yet, for `up --plan`, and return the exit code.
 
-    Nothing is created or downloaded. Without `--plan`, `bring_up` in `commands.py` creates the demo itself.
+    Nothing is created or downloaded. Without `--plan`, `bring_up` in `deployment.py` creates the demo itself.
     """
     return rollout.show(change.first_plan(request), options, unchanged="", where=f"demo in {link.absolute()}")
 
@@ -43,7 +44,7 @@ def send_first_messages(link: Path) -> bool:
     """Send a test message through each member of a new demo, and print the results. Return False if one failed."""
     platform = _platform(state.load(link))
     observed = with_messages_through(platform, Observer(platform).observe(), NUMBERS)
-    say("\n".join(["", *publishing.results(observed)]))
+    say("\n".join(publishing.results(observed)))
     return moves.after_first_messages(observed) is None
 
 
@@ -116,11 +117,14 @@ def stop_losses(link: Path) -> list[str]:
 
 def has_only_full_queues(demo: DemoState) -> bool:
     """Tell whether full queues are all that keeps the demo from being healthy. No wait would change that."""
-    if not Observer(_platform(demo)).survey().full_queues:
-        return False
+    has_full_queues = bool(Observer(_platform(demo)).survey().full_queues)
+    return has_full_queues and read_status(ignore_full_queues=True).exit_code == ExitCode.OK
+
+
+def read_status(*, ignore_full_queues: bool = False) -> Status:
     session = Session(demo=True)
     with closing(session.store):
-        return read_everything(session, ManagerFacts((), "", None), ignore_full_queues=True).exit_code == ExitCode.OK
+        return read_everything(session, ManagerFacts((), "", None), ignore_full_queues=ignore_full_queues)
 
 
 def _platform(demo: DemoState, wanted: WantedDemo | None = None) -> DemoPlatform:

@@ -1,4 +1,4 @@
-"""The `dev` command, which runs a worker in the foreground on the project's own files, and reloads after an edit."""
+"""`dev`, which runs a worker in the foreground on the project's own files, and reloads after an edit."""
 
 import logging
 import os
@@ -12,42 +12,21 @@ import click
 from rmqcluster.base.commands import DemoCommand
 from rmqcluster.base.text import printable
 from rmqcluster.cli.demo import changes
-from rmqcluster.cli.rollout import PlanOptions, app_options
-from rmqcluster.cli.session import target_options
+from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
-from rmqcluster.deploy.demo import acts, app_definitions, layout, rabbitmq, state
+from rmqcluster.deploy.demo import acts, app_definitions, development, layout, rabbitmq, state
 from rmqcluster.deploy.demo.app import requested_app
 from rmqcluster.deploy.demo.change import DemoRequest
-from rmqcluster.errors import WrongArgument
-from rmqcluster.operate.targets.base import ClusterTarget
-from rmqcluster.operate.targets.local import DemoTarget
 from rmqcluster.tasks.protocol.messages import Offer, Result
 
 
-@click.command()
-@app_options
-@target_options()
-def dev(
-    target: ClusterTarget, modules: tuple[str, ...], source: str | None, secrets: str | None, env_file: str | None
-) -> None:
-    """Run your tasks in place on the demo, and reload after an edit. Starts the demo if need be. Ctrl-C ends only the
-    worker.
-
-    Tasks have your Python, user, variables and the project's directory, so they use its SQLite database and media
-    files. Without MODULE, they are found in Django's installed apps. The demo's own workers stop in the meantime.
-    """
-    if not isinstance(target, DemoTarget):
-        raise WrongArgument(
-            "`dev` works only on the demo: elsewhere it would run real tasks on unfinished code. Nothing was done. "
-            f"Type:  {DemoCommand('dev')}"
-        )
-    from rmqcluster.deploy.demo import development
-
+def run(application: AppOptions) -> None:
+    """Run a worker on the application's files until Ctrl-C, and start the demo first if need be."""
     demo_path = layout.default_directory().absolute()
     deployed_app = state.load(demo_path).app if acts.is_there(demo_path) else None
-    secrets_path = Path(secrets) if secrets else None
-    env_path = Path(env_file) if env_file else None
-    app = requested_app(deployed_app, modules, Path(source or "."), secrets_path, env_path)
+    secrets_path = Path(application.secrets) if application.secrets else None
+    env_path = Path(application.env_file) if application.env_file else None
+    app = requested_app(deployed_app, application.modules, Path(application.source or "."), secrets_path, env_path)
     if app.env_file:
         say(f"with the variables of {printable(app.env_file)}")
     development.enter(app)

@@ -1,22 +1,21 @@
-"""Checks and changes hosts over ssh: `check`, `up`, `scale`, `rotate`, `restart` and `down`."""
+"""Checks and changes hosts over ssh: `check`, `up`, `rotate`, `restart` and `down`."""
 
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from rmqcluster.base.commands import STATUS, UP, Command
-from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.text import Say
 from rmqcluster.broker.node.unclean_stop import killed_in_words
-from rmqcluster.cli import rollout
+from rmqcluster.cli import rollout, stopping
 from rmqcluster.cli.hosts import clients
 from rmqcluster.cli.rollout import PlanOptions
-from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, confirm
+from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.hosts import certificates, layout, preflight
-from rmqcluster.deploy.hosts.change import HostsChange
+from rmqcluster.deploy.hosts.change import HostsChange, await_health
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
 from rmqcluster.deploy.hosts.project import HostsProject
@@ -32,18 +31,6 @@ from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.operate.targets.over_ssh import SshTarget
 
 _PEM_SECRETS = (CERTIFICATES, AUTHORITY)
-
-
-def advice_by_option() -> dict[str, str]:
-    """Return what to do instead of each option of `up` that is not for hosts."""
-    return {
-        "--nodes": f"Type:  {Command('scale N')}",
-        "--tasks": "`up` runs no schedulers or workers there",
-        "--rabbitmq": f"Upgrade the package on all hosts, then type:  {UP}",
-        "--tls": f"Set TLS in .env, then type:  {UP}",
-        "--quorum-vhosts": f"Set {table.QUORUM_VHOSTS.name} in .env, then type:  {UP}",
-        "--reclaim-volumes": f"Each host has the secrets in {layout.HOME / layout.ENV}",
-    }
 
 
 def check(target: SshTarget) -> CheckResult:
@@ -63,11 +50,6 @@ def up(target: SshTarget, options: PlanOptions, edits: Mapping[str, str]) -> int
     target.project = _edited(target.project, edits)
     target.project.check()
     return _roll_out(target, _contacted(target, lock=not options.only_plan), options, edits)
-
-
-def resize(target: SshTarget, size: str, options: PlanOptions) -> int:
-    """Make the first `size` of the listed hosts the members."""
-    return up(target, options, {table.SIZE.name: str(rollout.size_of(size))})
 
 
 def rotate(target: SshTarget, names: Sequence[str], options: PlanOptions, *, everything: bool) -> int:
@@ -135,6 +117,8 @@ def restart(target: SshTarget, options: PlanOptions) -> int:
         with ended_in_order():
             request_restart(platform)
             rollout.follow(platform, plan, str(Command("restart")), "the members", yes=options.yes)
+            with waiting_for("the members", say) as progress:
+                await_health(platform, progress, "the members have restarted")
     return code
 
 
@@ -142,21 +126,18 @@ def down(target: SshTarget, options: RunOptions) -> int:
     """Stop the members and Redis, also across reboots, and keep their files and data."""
     fleet = _contacted(target, lock=not options.only_plan)
     fleet.require_all()
-    outcome = {"target": target.name, "deployed": bool(fleet.started), "removes_data": False, "done": False}
 
-    def stop(progress: Say) -> Printout:
+    def stop(progress: Say) -> None:
         for unit in (layout.UNIT, layout.REDIS_UNIT):
             fleet.call(fleet.hosts, "stop", unit)
         for name, was_killed in fleet.call_with_identity(fleet.started, "was_killed").items():
             if was_killed:
                 progress(killed_in_words(name))
-        return Printout(f"{target.name} is down; its data is kept. Back: {UP}", outcome | {"done": True})
 
-    losses = Observer(HostsPlatform(fleet, None)).stop_losses() if fleet.started and options.is_plan_read else []
-    plan = Printout(
-        "\n".join([f"This stops the members on {', '.join(fleet.hosts)}; their data stays.", *losses]), outcome
-    )
-    return carry_out(Proposal(plan, stop, "the end of all its parts", [Question()]), options)
+    def count_losses() -> list[str]:
+        return Observer(HostsPlatform(fleet, None)).stop_losses()
+
+    return stopping.down(target, options, stop, count_losses, is_deployed=bool(fleet.started))
 
 
 def _edited(project: HostsProject, edits: Mapping[str, str]) -> HostsProject:
@@ -196,12 +177,11 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
         change.platform.moves.update_aliases()
         if not plan.steps:
             with waiting_for("the members", say) as progress:
-                change.await_health(progress)
+                await_health(change.platform, progress, "there is nothing to change")
         plan = rollout.follow(change.platform, plan, str(UP), "the members", yes=options.yes)
         change.platform.tidy()
         if plan.steps:
             with waiting_for("the members", say) as progress:
-                change.await_health(progress, "the change is applied")
-    say(f"{target.name} is up. See: {STATUS}")
-    say("\n".join(["", *clients.access(fleet.project).paragraphs()]))
+                await_health(change.platform, progress, "the change is applied")
+    say("\n".join(["", f"{target.name} is up. See: {STATUS}", *clients.access(fleet.project).paragraphs()]))
     return rollout.report_drift(plan, options)

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from rmqcluster.base.config import table
 from rmqcluster.base.text import Say, printable
+from rmqcluster.cli import stopping
 from rmqcluster.cli.runner import Printout, Proposal, RunOptions, TypedName, carry_out
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.deploy.hosts import layout
@@ -26,7 +27,7 @@ def clean(target: SshTarget, typed_name: str | None, options: RunOptions) -> int
     # A host that `up` has never changed may have the data of a broker that is none of ours.
     ours = [name for name, facts in fleet.facts.items() if facts.cluster.cluster_id]
     paths = fleet.call_with_identity(ours, "belongings")
-    outcome = {"target": target.name, "deployed": bool(ours), "removes_data": True, "done": False, "paths": paths}
+    outcome = stopping.outcome(target, is_deployed=bool(ours), removes_data=True) | {"paths": paths}
 
     def remove(_progress: Say) -> Printout:
         for unit in (layout.UNIT, layout.REDIS_UNIT):

@@ -1,5 +1,1 @@
-"""The commands that set up, change and remove a cluster of any kind.
-
-The code for stacks needs Docker's SDK, which the image does not have. So it is imported inside the functions that use
-it.
-"""
+"""The commands that set up, change and remove a cluster. The cluster's `ClusterDeployment` does their work."""

@@ -5,15 +5,15 @@ A backup is one file. With `--keep`, it is added to a directory of dated files.
 
 import os
 import sys
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any
 
 import click
 
+from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.runner import Question, RunOptions, confirm
-from rmqcluster.cli.session import echo_json, json_option, target_options, warn
-from rmqcluster.cli.terminal import ended_in_order, is_terminal, waiting_for
+from rmqcluster.cli.session import deployment_options, json_option
+from rmqcluster.cli.terminal import echo_json, ended_in_order, is_terminal, waiting_for, warn
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.backup import archive, message_reports, reports, restoring, taking
 from rmqcluster.operate.backup.batches import Omission
@@ -23,14 +23,8 @@ from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
 from rmqcluster.operate.backup.message_saving import MessageOptions
 from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS
-from rmqcluster.operate.backup.site import BackupSite, local_database, stack_database
+from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.messages.requests import Operator
-from rmqcluster.operate.targets.base import ClusterTarget
-from rmqcluster.operate.targets.local import LocalTarget
-from rmqcluster.operate.targets.over_ssh import SshTarget
-
-if TYPE_CHECKING:  # it needs Docker's SDK, which the image does not have
-    from rmqcluster.operate.targets.stack import StackTarget
 
 FILE = click.argument("file", type=click.Path(path_type=Path))
 QUEUES = click.option(
@@ -54,9 +48,9 @@ VHOST = click.option("--vhost", metavar="NAME", help="Only the messages of this 
 @QUEUES
 @VHOST
 @json_option
-@target_options()
+@deployment_options()
 def backup(
-    target: ClusterTarget,
+    deployment: AnyDeployment,
     file: Path,
     only: str | None,
     as_json: bool,
@@ -72,14 +66,9 @@ def backup(
     choice = QueueChoice(queues, vhost)
     if not messages and not choice.is_everything:
         raise click.UsageError("--queue and --vhost choose messages; add --messages")
-    code = run_backup(_site(target), file, only, as_json=as_json, keep=keep, messages=choice if messages else None)
-    if isinstance(target, SshTarget):
-        from rmqcluster.deploy.swarm.project import gitignore
-
-        for line in gitignore.protect(target.directory, {}, [file]):
-            warn(line)
-    elif not isinstance(target, LocalTarget):
-        _keep_from_git(cast("StackTarget", target), file)
+    code = run_backup(_site(deployment), file, only, as_json=as_json, keep=keep, messages=choice if messages else None)
+    for line in deployment.keep_from_git(file):
+        warn(line)
     return code
 
 
@@ -99,9 +88,9 @@ def backup(
 @click.option("--start-over", is_flag=True, help="Restore all messages, instead of continuing an interrupted restore.")
 @click.option("--yes", is_flag=True, help="Overwrite without asking.")
 @json_option
-@target_options()
+@deployment_options()
 def restore(
-    target: ClusterTarget,
+    deployment: AnyDeployment,
     file: Path,
     plan: bool,
     only: str | None,
@@ -126,36 +115,20 @@ def restore(
         raise click.UsageError(f"--only {only} restores no messages, so it takes none of their options")
     only = only if options.choice.is_everything else MESSAGES
     return run_restore(
-        _site(target), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json, options=options
+        _site(deployment), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json, options=options
     )
 
 
-def _site(target: ClusterTarget) -> BackupSite:
+def _site(deployment: AnyDeployment) -> BackupSite:
     """Return the means of reaching this cluster's brokers and its task database."""
 
     def ask(verb: str, argument: Any) -> Any:
-        return target.ask(BackupRequest(verb, argument))["answer"]
+        return deployment.target.ask(BackupRequest(verb, argument))["answer"]
 
     def ask_about_messages(verb: str, argument: Any, operator: Operator | None) -> Any:
-        return target.ask(BackupMessagesRequest(verb, argument), operator)
+        return deployment.target.ask(BackupMessagesRequest(verb, argument), operator)
 
-    if isinstance(target, LocalTarget):
-        return BackupSite(ask, partial(local_database, target.session), ask_about_messages)
-    if isinstance(target, SshTarget):
-        return BackupSite(ask, lambda: "`up` runs no task database on hosts", ask_about_messages)
-    return BackupSite(ask, partial(stack_database, cast("StackTarget", target).inside), ask_about_messages)
-
-
-def _keep_from_git(target: "StackTarget", file: Path) -> None:
-    """Make the stack's `.gitignore` cover the backup, so that it is not committed by accident.
-
-    This applies only if the stack's files are on this host, and the backup is inside their directory.
-    """
-    from rmqcluster.deploy.swarm.project import gitignore, wanted
-
-    if target.has_directory and (target.directory / wanted.COMPOSE).exists():
-        for line in gitignore.protect(target.directory, os.environ, [file]):
-            warn(line)
+    return BackupSite(ask, deployment.task_database, ask_about_messages)
 
 
 def run_backup(

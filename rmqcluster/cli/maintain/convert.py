@@ -11,8 +11,8 @@ from rmqcluster.base.text import Say, listed, printable
 from rmqcluster.broker.definitions.conversion import ConversionPlan
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, applying, carry_out, render, run_options
-from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import say
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json, say
 from rmqcluster.errors import ExitCode, OperationRefused
 from rmqcluster.operate.conversion import running
 from rmqcluster.operate.conversion.planning import Selection, plan_selection

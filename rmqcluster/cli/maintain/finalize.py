@@ -8,7 +8,8 @@ import click
 
 from rmqcluster.base.text import Say
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, render, run_options
-from rmqcluster.cli.session import Session, command_options, warn
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import warn
 from rmqcluster.cluster.control.request import after_upkeep
 from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.operate import khepri, machine_versions

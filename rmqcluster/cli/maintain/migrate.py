@@ -20,8 +20,8 @@ from rmqcluster.base.config import files
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.config.table import SOURCE_PASSWORD
 from rmqcluster.cli.runner import Question, RunOptions, confirm
-from rmqcluster.cli.session import echo_result, json_option, target_options
-from rmqcluster.cli.terminal import ended_in_order, say
+from rmqcluster.cli.session import json_option, target_options
+from rmqcluster.cli.terminal import echo_result, ended_in_order, say
 from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, RmqclusterError, WrongArgument
 from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.migration import addresses

@@ -6,7 +6,8 @@ import click
 
 from rmqcluster.base.commands import Command
 from rmqcluster.base.config.table import HEARTBEAT_URL, NOTIFY_URL
-from rmqcluster.cli.session import Session, command_options, echo_result
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_result
 from rmqcluster.cluster.status.format import shown, utc
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.notifications import member_settings, recent_deliveries, send_test

@@ -9,8 +9,8 @@ import click
 
 from rmqcluster.base.commands import Command
 from rmqcluster.base.config import parse
-from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
-from rmqcluster.cli.terminal import say
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json, echo_result, say
 from rmqcluster.cluster.control import pauses
 from rmqcluster.cluster.status.format import duration, shown
 from rmqcluster.operate.operation_progress import operator

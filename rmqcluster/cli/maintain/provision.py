@@ -18,7 +18,8 @@ from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.applied import DefinitionsSource
 from rmqcluster.cli.maintain.operation_commands import Mode, operation_options, outcome_printout, request_operation
 from rmqcluster.cli.runner import OptionalChange, Printout, Proposal, Question, carry_out, render
-from rmqcluster.cli.session import Session, warn
+from rmqcluster.cli.session import Session
+from rmqcluster.cli.terminal import warn
 from rmqcluster.cluster.control.plans import Plan
 from rmqcluster.cluster.control.request import OperationRequest
 from rmqcluster.cluster.core.operations import OperationKind

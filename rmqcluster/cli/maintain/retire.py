@@ -21,7 +21,8 @@ from rmqcluster.cli.runner import (
     render,
     run_options,
 )
-from rmqcluster.cli.session import Session, command_options, warn
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import warn
 from rmqcluster.cluster.control import members, scaling
 from rmqcluster.cluster.control.names import resolve_any
 from rmqcluster.cluster.control.request import refuse

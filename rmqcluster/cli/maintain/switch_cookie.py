@@ -12,7 +12,8 @@ from rmqcluster.base.config.secrets import read_secret_file
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.table import ERLANG_COOKIE
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, render, run_options
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.cookie_rotation import CookieRotation
 

@@ -21,8 +21,8 @@ import click
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.text import listed, printable
 from rmqcluster.cli.completing import queue_names, vhost_names
-from rmqcluster.cli.session import echo_json, echo_result, json_option, target_options, warn
-from rmqcluster.cli.terminal import ended_in_order
+from rmqcluster.cli.session import json_option, target_options
+from rmqcluster.cli.terminal import echo_json, echo_result, ended_in_order, warn
 from rmqcluster.errors import CommandFailed, ExitCode
 from rmqcluster.operate.messages import files
 from rmqcluster.operate.messages.files import Ask

@@ -1,4 +1,4 @@
-"""Works out where a stack's clients connect, and words that for the end of `up`."""
+"""Works out where a stack's clients connect, for `env` and the end of `up`."""
 
 import hashlib
 import os
@@ -6,17 +6,22 @@ from pathlib import Path
 from shlex import quote
 
 from rmqcluster.base.commands import UP
+from rmqcluster.base.config import table
 from rmqcluster.base.steps import to_paste
 from rmqcluster.broker.conf.haproxy import AMQP, listener_name
 from rmqcluster.cli import connecting
+from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
 from rmqcluster.cli.connecting import ClientAccess
+from rmqcluster.cli.swarm.group import project_to_deploy
+from rmqcluster.cli.terminal import say
 from rmqcluster.deploy.swarm.deploy import report, tls
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import PROXY
-from rmqcluster.deploy.swarm.project import tls_stages, wanted
+from rmqcluster.deploy.swarm.project import app_settings, tls_stages, wanted
 from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS
 from rmqcluster.deploy.swarm.project.proxy_wiring import OWN_HOST
 from rmqcluster.deploy.swarm.project.wanted import Project
+from rmqcluster.operate.targets.stack import StackTarget
 
 TRUST_FILE_IN_CONTAINER = "/rmqcluster-ca.pem"
 
@@ -33,7 +38,7 @@ def closing(engine: Engine, project: Project) -> str:
         lines.append(_for_container(project, outside.trust_file))
         lines += [connecting.celery_notice(outside.celery_options)] if outside.trust_file else []
         lines.append(f"For clients outside Docker, set PUBLISH=1 in .env, and type:  {UP}")
-    return "\n".join(["", *lines, *tls_stages.reminders(project.tls)])
+    return "\n".join([*lines, *tls_stages.reminders(project.tls)])
 
 
 def from_outside(engine: Engine, project: Project) -> ClientAccess:
@@ -82,3 +87,31 @@ def _url(project: Project, address: str) -> str:
 
 def _port(project: Project) -> int:
     return AMQP_PORTS.tls if project.uses_tls else AMQP_PORTS.plain
+
+
+def environment(stack: StackTarget) -> AppEnvironment:
+    """Return an application's settings for a stack, and say which ones are left out.
+
+    The published addresses are used if there are any, because a shell is rarely inside the stack's network.
+    """
+    project = project_to_deploy(stack.directory)
+    scheme, port = ("amqps", AMQP_PORTS.tls) if project.uses_tls else ("amqp", AMQP_PORTS.plain)
+    published = [f"{scheme}://{address}" for _, address in report.published(stack.inside.engine, stack.stack, port)]
+    if not published:
+        say(f"no member publishes AMQP, so the address works only inside {project.network}. See PUBLISH=1", err=True)
+    settings: AppEnvironment = {table.SERVERS.name: ",".join(published) or f"dns+{scheme}://rabbitmq"}
+    user, password_variable = wanted.application_login(project)
+    settings["RMQCLUSTER_USER"] = user
+    if project.variables.get(password_variable) and (
+        read_password := wanted.shell_reading(project, stack.dotenv, password_variable)
+    ):
+        settings["RMQCLUSTER_PASSWORD"] = ReadByShell(f'"{read_password}"')
+    else:
+        say_left_out("RMQCLUSTER_PASSWORD", f"Set it to the value of {password_variable}")
+    settings[table.VHOST.name] = project.vhost
+    if project.uses_tls:
+        settings[table.TLS_CA.name] = str(tls.ca_file(project))
+    settings |= from_outside(stack.inside.engine, project).environment()
+    if project.has_tasks:
+        say_left_out(table.DATABASE_URL.name, app_settings.how_to_submit(project, stack.dotenv))
+    return settings

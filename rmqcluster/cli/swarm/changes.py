@@ -6,6 +6,7 @@ the stack's containers.
 
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,10 +14,10 @@ from rmqcluster.base.commands import ADOPT, STATUS, UP, Command
 from rmqcluster.base.config.table import SIZE
 from rmqcluster.base.steps import to_paste
 from rmqcluster.cli import rollout
-from rmqcluster.cli.rollout import PlanOptions
+from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.swarm import addresses, group, host_labels
-from rmqcluster.cli.swarm.group import ask, place, say_health
+from rmqcluster.cli.swarm.group import ask, place
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.rollout import transient
@@ -32,6 +33,7 @@ from rmqcluster.deploy.swarm.deploy import (
     app_definitions,
     deployment,
     drain,
+    health,
     reclaim,
     replaced_secrets,
     rotation,
@@ -88,23 +90,16 @@ def resize(target: StackTarget, size: str, options: PlanOptions) -> int:
     return roll_out(target, options, {SIZE.name: new_size}, lambda: environment.set_value(dotenv, SIZE.name, new_size))
 
 
-def run_app(
-    target: StackTarget,
-    modules: tuple[str, ...],
-    source: str | None,
-    secrets: str | None,
-    env_file: str | None,
-    *,
-    yes: bool,
-) -> int:
-    """Build the workers' image with the task functions of these modules, roll it out, and return the exit code.
+def run_app(target: StackTarget, application: AppOptions, *, yes: bool) -> int:
+    """Build the workers' image with the task functions of this application, roll it out, and return the exit code.
 
     The choice of modules and paths is written to `.env` once the rollout is agreed to.
     """
     stack_project = project.find(target.directory, os.environ)
     dotenv = target.dotenv
-    source, secrets, env_file = (_seen_from(target.directory, path) for path in (source, secrets, env_file))
-    modules = modules or app_context.django_project(stack_project, source, env_file, os.environ, say)
+    typed_paths = (application.source, application.secrets, application.env_file)
+    source, secrets, env_file = (_seen_from(target.directory, path) for path in typed_paths)
+    modules = application.modules or app_context.django_project(stack_project, source, env_file, os.environ, say)
     edits = app_settings.edits(stack_project, modules, source, secrets, os.environ, env_file)
     with place(target) as inside:
         group.refuse_takeover(target, stack_project, inside.engine)
@@ -192,7 +187,7 @@ def roll_out(
                 app_definitions.apply(inside, prepared.project, definitions, say)
             with waiting_for("the old workers", say) as progress:
                 drain.await_drained(inside, progress)
-        code = _say_outcome(inside, target.project.has_tasks, plan, survey)
+        code = _say_outcome(inside, target.project.has_tasks, plan, survey, is_brief=True)
         _say_addresses(inside, prepared.project, survey.adopting)
         return max(code, rollout.report_drift(plan, options))
 
@@ -233,17 +228,24 @@ def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
     confirm(Question(f"Put back what was rotated out ({', '.join(names)})?", refusal), RunOptions(yes=options.yes))
 
 
-def _say_outcome(inside: Inside, has_tasks: bool, plan: RolloutPlan, survey: Survey) -> int:
+def _say_outcome(inside: Inside, has_tasks: bool, plan: RolloutPlan, survey: Survey, *, is_brief: bool = False) -> int:
     """Print the health report after this plan, and the reasons if the cluster is degraded. Return the exit code.
 
-    The health report has no line for queues or alarms, so on its own it may not explain its exit code. The rollout has
-    named any full queues, which count only if the plan may have caused them.
+    With `is_brief`, a healthy cluster gets only the verdict and the line about warnings. The health report has no line
+    for queues or alarms, so on its own it may not explain its exit code. The rollout has named any full queues, which
+    count only if the plan may have caused them.
     """
     may_have_filled = bool(survey.full_queues) and may_fill_queues(plan)
-    settle_seconds = SETTLE_SECONDS if plan.steps and not (survey.adopting or may_have_filled) else 0.0
-    code = say_health(
-        inside, has_tasks, settle_seconds, ignore_full_queues=bool(survey.full_queues) and not may_have_filled
-    )
+    seconds = SETTLE_SECONDS if plan.steps and not (survey.adopting or may_have_filled) else 0.0
+    with waiting_for("a healthy cluster", say) if seconds else nullcontext():
+        code, report = health.settled_health(
+            inside, has_tasks, seconds, ignore_full_queues=bool(survey.full_queues) and not may_have_filled
+        )
+    if is_brief and code == ExitCode.OK and not survey.full_queues:
+        warnings = [line for line in report.splitlines() if line.startswith("warnings: ")]
+        say("\n".join(["", f"HEALTHY  stack {inside.stack} is up. See: {STATUS}", *warnings]))
+        return code
+    say(report)
     if code == ExitCode.DEGRADED and (reasons := (inside.status() or {}).get("reasons")):
         say("\n".join(["", "The cluster is degraded:", *(f"  {reason}" for reason in reasons)]))
         say(to_paste("See what to do", str(STATUS)))
@@ -273,12 +275,6 @@ def restart_members(target: StackTarget, options: PlanOptions) -> int:
             rollout.follow(platform, plan, str(RESTART), "the brokers", yes=options.yes)
             survey = Observer(platform).survey()
         return _say_outcome(inside, target.project.has_tasks, plan, survey)
-
-
-def stop_losses(target: StackTarget) -> list[str]:
-    """Return a line for each queue that would lose transient messages if the stack stopped now."""
-    with stack_platform(target.inside, None, "", say) as platform:
-        return Observer(platform).stop_losses()
 
 
 def _where(inside: Inside) -> str:

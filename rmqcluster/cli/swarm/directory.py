@@ -6,11 +6,17 @@ from pathlib import Path
 
 import click
 
-from rmqcluster.base.commands import shell_word
-from rmqcluster.cli.swarm.group import write_env
+from rmqcluster.base.commands import BUILD_UP, shell_word
+from rmqcluster.cli.shell import choose_shell
+from rmqcluster.cli.swarm.group import project_to_deploy
+from rmqcluster.cli.terminal import say
 from rmqcluster.deploy.swarm.project import directory, environment, gitignore, init_choices, without_tasks
-from rmqcluster.deploy.swarm.project.wanted import dotenv
-from rmqcluster.errors import OperationRefused
+from rmqcluster.deploy.swarm.project.wanted import EXAMPLE, dotenv
+from rmqcluster.deploy.swarm.project.wiring import APP_PASS
+from rmqcluster.errors import OperationRefused, WrongArgument
+from rmqcluster.operate.targets.choice import observe, this_stack
+from rmqcluster.operate.targets.opening import open_target
+from rmqcluster.operate.targets.stack import StackTarget
 
 
 def write_files(place: Path, *, overwrite: bool, choices: Mapping[str, str] | None = None) -> None:
@@ -52,3 +58,42 @@ def _refuse_change(path: Path, choices: Mapping[str, str]) -> None:
         raise OperationRefused(
             f"{path} exists, and init never changes its settings. Nothing was done. Set {lines} in it yourself"
         )
+
+
+def write_env(place: Path, choices: Mapping[str, str] | None = None) -> None:
+    """Write a new `.env` with random secrets in this directory, or add the missing secrets to the existing one.
+
+    Only a new file gets the settings in `choices`.
+    """
+    path = dotenv(place, os.environ)
+    if path.exists():
+        stack_project = project_to_deploy(place)
+        missing = [*stack_project.without_secrets(), *([APP_PASS] if stack_project.lacks_application_role() else ())]
+        environment.complete(path, missing)
+        outcome = f"got random values for {', '.join(missing)}" if missing else "has all secrets"
+        say(f"{path} {outcome}; its other values are unchanged (mode 600)")
+        return
+    names = environment.write(place / EXAMPLE, path, choices)
+    say(f"{path} is written (mode 600), with random values for {', '.join(names)}")
+    change_directory = "" if place.resolve() == Path.cwd() else f"cd {shell_word(str(place))} && "
+    # Spell the suggested command as it has to be typed in that directory.
+    choose_shell(open_target(this_stack(place, os.environ)))
+    say(f"Check it, then: {change_directory}{BUILD_UP}")
+
+
+def of_named_stack(stack: StackTarget, typed: Path | None) -> Path:
+    """Return the directory into which `init --stack` writes. `typed` is the argument DIR, if it was given.
+
+    Raises WrongArgument unless `--stack` and that directory mean the same stack.
+    """
+    if not stack.has_directory:
+        place = typed or Path()
+        if stack.stack == (os.environ.get("STACK") or observe(place, os.environ).stack_in_file):
+            return place
+        raise WrongArgument(
+            "--stack names no directory with a stack's files. Nothing was done. "
+            "For a new stack, leave out --stack, give its directory as DIR, and set STACK in the new .env"
+        )
+    if typed is not None and typed.resolve() != stack.directory.resolve():
+        raise WrongArgument("--stack and DIR name different directories. Nothing was done. Give one of them")
+    return stack.directory

@@ -16,10 +16,11 @@ from rmqcluster.base.text import printable
 from rmqcluster.cli.durations import Seconds, point_in_time
 from rmqcluster.cli.forwarding import TextOrFile, command_line, forward
 from rmqcluster.cli.runner import Question, RunOptions, confirm
-from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
+from rmqcluster.cli.session import Session, command_options
 from rmqcluster.cli.tasks.definitions import dead, definitions
 from rmqcluster.cli.tasks.output import WAIT_SECONDS, opened, plain, show_table, word
 from rmqcluster.cli.tasks.selecting import cancel, list_tasks, retry
+from rmqcluster.cli.terminal import echo_json, echo_result
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.operate.targets.choice import Endpoint
 from rmqcluster.tasks.protocol.values import as_plain_json

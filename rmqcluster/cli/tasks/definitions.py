@@ -14,9 +14,10 @@ from rmqcluster.base.config import files
 from rmqcluster.base.text import Say
 from rmqcluster.cli.forwarding import command_line, forward
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, carry_out, plan_printout, run_options
-from rmqcluster.cli.session import Session, command_options, echo_json, echo_result
+from rmqcluster.cli.session import Session, command_options
 from rmqcluster.cli.tasks.imports import env_file_option, imported_tables
 from rmqcluster.cli.tasks.output import opened, show_table
+from rmqcluster.cli.terminal import echo_json, echo_result
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.operate.targets.choice import Endpoint
 from rmqcluster.tasks.modules import as_toml

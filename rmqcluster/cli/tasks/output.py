@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from rmqcluster.base.text import printable
 from rmqcluster.cli import questions
-from rmqcluster.cli.session import Session, echo_json, warn
-from rmqcluster.cli.terminal import echo
+from rmqcluster.cli.session import Session
+from rmqcluster.cli.terminal import echo, echo_json, warn
 from rmqcluster.cluster.core.hosts import STACK_VARIABLE
 from rmqcluster.errors import ExitCode
 

@@ -23,8 +23,9 @@ from rmqcluster.cli.runner import (
     render,
     run_options,
 )
-from rmqcluster.cli.session import F, Session, command_options, echo_result
+from rmqcluster.cli.session import F, Session, command_options
 from rmqcluster.cli.tasks.output import WAIT_SECONDS, opened, show_table
+from rmqcluster.cli.terminal import echo_result
 from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.operate.targets.choice import Endpoint
 from rmqcluster.tasks.model import State

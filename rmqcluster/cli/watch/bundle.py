@@ -17,8 +17,8 @@ import click
 
 from rmqcluster import __version__
 from rmqcluster.base.process import programs
-from rmqcluster.cli.session import Session, command_options, echo_json, warn
-from rmqcluster.cli.terminal import ended_in_order
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json, ended_in_order, warn
 from rmqcluster.errors import RmqclusterError, WrongArgument
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from rmqcluster.base.config.applications import received, with_applications
 from rmqcluster.base.steps import split_steps, step_lines
 from rmqcluster.broker.admin.logins import administrator_logins
 from rmqcluster.cli.forwarding import command_line
-from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import ended_in_order, fitted, say
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json, ended_in_order, fitted, say
 from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.status.model import Verdict

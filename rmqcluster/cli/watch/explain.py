@@ -13,7 +13,8 @@ import click
 from rmqcluster.base.commands import from_member
 from rmqcluster.base.config.reader_key import reader_login
 from rmqcluster.base.steps import list_lines, split_steps, step_lines
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json
 from rmqcluster.cluster.core.hosts import own_address
 from rmqcluster.cluster.core.model import Announcement, StoreView
 from rmqcluster.cluster.core.operations import KINDS

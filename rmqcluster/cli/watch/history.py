@@ -8,8 +8,8 @@ import click
 
 from rmqcluster.base.commands import from_member
 from rmqcluster.base.retry import Retry, changes
-from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import echo
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo, echo_json
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.format import shown, utc
 from rmqcluster.cluster.store.redis_store import UNSIGNED

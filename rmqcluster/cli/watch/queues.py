@@ -9,8 +9,8 @@ import click
 
 from rmqcluster.base.commands import STATUS, Command, Here, from_member
 from rmqcluster.cli.maintain.operation_commands import Mode, request_operation
-from rmqcluster.cli.session import Session, command_options, echo_json
-from rmqcluster.cli.terminal import echo
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo, echo_json
 from rmqcluster.cluster.control import guards
 from rmqcluster.cluster.control.plans import Plan
 from rmqcluster.cluster.control.request import OperationRequest, refuse

@@ -15,8 +15,8 @@ from rmqcluster.base.commands import STATUS
 from rmqcluster.cli import terminal
 from rmqcluster.cli.durations import Seconds
 from rmqcluster.cli.named_cluster import current_target, name_stack
-from rmqcluster.cli.session import Session, command_options, echo_json, echo_result, warn
-from rmqcluster.cli.terminal import say
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json, echo_result, say, warn
 from rmqcluster.cli.watch.reading import ManagerFacts, manager_options, read_everything
 from rmqcluster.cluster.core import bus_peers
 from rmqcluster.cluster.status.model import Status

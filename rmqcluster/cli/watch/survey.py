@@ -17,7 +17,8 @@ from typing import Any
 
 import click
 
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json
 from rmqcluster.deploy.rollout.survey import survey_of
 from rmqcluster.errors import StoreUnavailable
 from rmqcluster.operate.status_sources import read_sources

@@ -9,7 +9,8 @@ import click
 
 from rmqcluster.base.commands import Here
 from rmqcluster.cli import terminal
-from rmqcluster.cli.session import Session, command_options, echo_json
+from rmqcluster.cli.session import Session, command_options
+from rmqcluster.cli.terminal import echo_json
 from rmqcluster.cluster.core.workload.report import STALE_SECONDS, WorkloadReport
 from rmqcluster.cluster.status.top import top_json, top_parts
 from rmqcluster.errors import ExitCode

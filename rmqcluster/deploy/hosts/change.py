@@ -101,23 +101,6 @@ class HostsChange:
             plan, differences=differences, warnings=(*checks.warnings, *plan.warnings), afterwards=afterwards
         )
 
-    def await_health(self, say: Say, outcome: str = "there is nothing to change") -> None:
-        """Give the cluster a short time to become healthy, and more while a copy or boot advances.
-
-        Raises NotReplicated if it does not. That message begins with `outcome`.
-        """
-        observer = Observer(self.platform)
-        tell = changes(lambda text: say(f"  {text}"))
-        watch = ProgressWatch(lambda line: say(f"  {line}"))
-
-        def unsettled() -> str:
-            survey = observer.survey()
-            watch.follow(survey.progress)
-            return tell(survey.unsettled)
-
-        if trouble := Retry(SETTLE_SECONDS, 1.0, has_advanced=watch.take_advance).until_gone(unsettled):
-            raise NotReplicated(f"{outcome}, but the cluster is not healthy: {trouble.rstrip('.')}. See: {STATUS}")
-
     def _warnings(self) -> Iterator[str]:
         fleet = self._fleet
         project = fleet.project
@@ -145,3 +128,21 @@ class HostsChange:
             yield f"Afterwards: move your clients to the TLS ports. Then close the plain ones, with a full stop: {UP}"
         else:
             yield f"Afterwards: move your clients to the plain ports. Then close the TLS ones: {UP}"
+
+
+def await_health(platform: HostsPlatform, say: Say, outcome: str) -> None:
+    """Give the cluster a short time to become healthy, and more while a copy or boot advances.
+
+    Raises NotReplicated if it does not. That message begins with `outcome`.
+    """
+    observer = Observer(platform)
+    tell = changes(lambda text: say(f"  {text}"))
+    watch = ProgressWatch(lambda line: say(f"  {line}"))
+
+    def unsettled() -> str:
+        survey = observer.survey()
+        watch.follow(survey.progress)
+        return tell(survey.unsettled)
+
+    if trouble := Retry(SETTLE_SECONDS, 1.0, has_advanced=watch.take_advance).until_gone(unsettled):
+        raise NotReplicated(f"{outcome}, but the cluster is not healthy: {trouble.rstrip('.')}. See: {STATUS}")

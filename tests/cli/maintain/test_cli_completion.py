@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from rmqcluster.cli import completing
+from rmqcluster.cli.local.plain_hosts import PlainHosts
 from rmqcluster.deploy.demo import state
 from tests.cli.cli_bench import NODES
 from tests.support.common import PATIENCE_SECONDS
@@ -98,7 +99,7 @@ def test_a_failure_prints_nothing(complete, line):
 def test_a_silent_cluster_is_not_waited_for(complete, monkeypatch):
     released = threading.Event()
     monkeypatch.setattr(completing, "SECONDS", 0.1)
-    monkeypatch.setattr(completing, "_members", lambda _target: [f"rabbit@{released.wait(PATIENCE_SECONDS)}"])
+    monkeypatch.setattr(PlainHosts, "member_names", lambda _: [f"rabbit@{released.wait(PATIENCE_SECONDS)}"])
 
     assert complete("drain ") == []
     released.set()

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from rmqcluster.cli.watch.logs import Source, merged
+from rmqcluster.cli.demo.logs import Source, merged
 from tests.cli.cli_bench import Run
 
 A = b"""\

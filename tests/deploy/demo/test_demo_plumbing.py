@@ -18,7 +18,7 @@ from rmqcluster.base.config.load import load
 from rmqcluster.base.process.procfs import ProcessId, identify
 from rmqcluster.broker.conf import operator_conf
 from rmqcluster.broker.conf.env import tool_environment
-from rmqcluster.cli.demo.commands import _addresses
+from rmqcluster.cli.demo.deployment import _addresses
 from rmqcluster.cli.main import run
 from rmqcluster.deploy.demo import acts, change, layout, node, proc, rabbitmq, services, setups, state, upgrade, watch
 from rmqcluster.deploy.demo.platform import WantedDemo

@@ -5,14 +5,16 @@ import json
 import os
 import signal
 from dataclasses import asdict
+from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.base.commands import PLAIN
 from rmqcluster.base.config.load import load
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.demo import changes as demo_rollout
-from rmqcluster.cli.demo import commands
+from rmqcluster.cli.demo import deployment
 from rmqcluster.cli.main import run
 from rmqcluster.cluster.core.model import Marker, Stage
 from rmqcluster.deploy.demo import change, node, platform, rabbitmq
@@ -21,7 +23,9 @@ from rmqcluster.deploy.rollout import loop
 from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
 from tests.deploy.demo.platform_rig import rig  # noqa: F401 - a fixture
 from tests.support.builders.flags_by_series import FLAGS
+from tests.support.printed_lines import closing
 
+HEALTHY = SimpleNamespace(exit_code=0, headline="HEALTHY  3 of 3 members serve", workload=None, operator_shell=PLAIN)
 FEATURES = {"enabled": sorted(FLAGS["4.1"]), "pending": [], "deprecated": []}
 
 
@@ -44,7 +48,8 @@ def demo(rig, monkeypatch):  # noqa: F811
         (change, "made_whole", lambda demo, *_: demo),
         (rabbitmq, "choose", lambda *_: rig.rabbitmq("4.2.5")),
         (DemoPlatform, "_companions", lambda *_: ()),
-        (commands, "_settled_status", lambda _: 0),
+        (deployment, "_settle", lambda _: None),
+        (demo_rollout, "read_status", lambda: HEALTHY),
         (loop, "POLL_SECONDS", 0.05),
         (loop, "WAIT_SECONDS", 30),
     ):
@@ -125,8 +130,26 @@ def test_each_member_of_a_new_demo_gets_a_test_message(demo, monkeypatch, capsys
     survey = demo_rollout._survey
     answer = Completed(0, json.dumps({"message": {"outcome": outcome, "detail": ""}}).encode())
     monkeypatch.setattr(demo_rollout, "_survey", lambda options: answer if "--message" in options else survey(options))
-    monkeypatch.setattr(commands.acts, "is_there", lambda _: False)
-    monkeypatch.setattr(commands.acts, "up", lambda *_, **__: None)
+    monkeypatch.setattr(deployment.acts, "is_there", lambda _: False)
+    monkeypatch.setattr(deployment.acts, "up", lambda *_, **__: None)
 
     assert run(["--demo", "up"]) == code
     assert f"rmq1, rmq2, rmq3: a test message {result}" in capsys.readouterr().out
+
+
+def test_up_of_a_healthy_demo_ends_with_the_verdict_and_how_to_connect(demo, capsys):
+    assert run(["--demo", "up"]) == 0
+
+    verdict, first, *_ = closing(capsys.readouterr().out)
+    assert verdict == HEALTHY.headline
+    assert first.startswith("Live status page")
+
+
+def test_down_keeps_the_data_of_the_demo(demo):
+    messages = demo.demo.node_directory(1) / "mnesia" / "messages"
+    messages.parent.mkdir(exist_ok=True)
+    messages.write_text("kept")
+
+    assert run(["--demo", "down", "--yes"]) == 0
+    assert not any(member.is_up for member in demo.demo.nodes)
+    assert messages.read_text() == "kept"

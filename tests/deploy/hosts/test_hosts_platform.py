@@ -195,7 +195,7 @@ def test_without_a_change_a_degraded_cluster_is_reported_with_its_reason(site, m
     monkeypatch.setattr(Observer, "survey", lambda _: Survey(unsettled="a disk alarm"))
 
     with pytest.raises(NotReplicated, match="nothing to change, but the cluster is not healthy: a disk alarm"):
-        site.change().await_health(print)
+        change.await_health(site.change().platform, print, "there is nothing to change")
 
 
 def test_a_host_tells_whether_its_broker_was_killed(site):

@@ -119,7 +119,7 @@ def test_a_lost_database_keeps_its_generations(broker, run, monkeypatch):
     monkeypatch.setattr(TaskDatabase, "dump", lambda _, sink: sink(b"tasks"))
     monkeypatch.setattr(TaskDatabase, "facts", lambda _: DatabaseFacts(17, "0001", tasks=5, known=1))
     with monkeypatch.context() as patch:
-        patch.setattr("rmqcluster.cli.maintain.backup.local_database", lambda _: TaskDatabase(None))
+        patch.setattr("rmqcluster.operate.backup.site.local_database", lambda _: TaskDatabase(None))
         run(*BACKUP), run(*BACKUP)
         patch.setitem(broker.definitions, "exchanges", [exchange(LANDMARK)])
         patch.setattr(TaskDatabase, "facts", lambda _: DatabaseFacts(17, "0001"))

@@ -70,7 +70,7 @@ def add_tasks(monkeypatch):
         with archive.opened(FILE) as saved, archive.replacing(FILE) as file:
             manifest = replace(saved.manifest, database=archive.Dumped(17, "0001", 1))
             archive.write(file, manifest, saved.contents, lambda sink: sink(b"tasks"))
-        monkeypatch.setattr("rmqcluster.cli.maintain.backup.local_database", lambda _: Database())
+        monkeypatch.setattr("rmqcluster.operate.backup.site.local_database", lambda _: Database())
         return loaded
 
     return add

@@ -20,7 +20,7 @@ def stack(images: Images, first_logs: dict[str, str], tmp_path_factory: pytest.T
         stack = Stack(swarm, tmp_path_factory.mktemp("stack"))
         stack.set(PUBLISH_CONSOLES="1")
         said = stack.make("up")
-        assert "rabbitmq1: healthy" in said, said
+        assert "HEALTHY" in said, said
         for name in BROKERS:
             logged = swarm.manager.run("docker", "logs", stack.container(name, swarm.manager))
             first_logs[name] = logged.stdout + logged.stderr

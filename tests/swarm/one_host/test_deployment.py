@@ -9,6 +9,7 @@ import pytest
 
 from rmqcluster.broker.version import as_numbers
 from tests.support.common import wait_until
+from tests.support.printed_lines import closing
 from tests.support.swarm.hosts import Host
 from tests.support.swarm.images import OFFICIAL, PROJECT, Images
 from tests.support.swarm.stack import COMES_BACK_SECONDS, MAKE_SECONDS, SERVICES, Stack
@@ -17,13 +18,14 @@ pytestmark = [pytest.mark.timeout(900), pytest.mark.xdist_group("one-host")]
 
 
 @pytest.mark.smoke
-def test_up_ends_healthy_with_the_report_and_the_consoles(stack: Stack) -> None:
+def test_up_ends_healthy_with_the_verdict_and_the_consoles(stack: Stack) -> None:
     """From nothing, one command: everything is healthy when it ends, and it says where the consoles are."""
-    said = stack.make("up")
+    said, report = stack.succeeds("up"), stack.make("health")
 
+    assert closing(said)[0].startswith("HEALTHY")
     for line in ("Service Health", "rabbitmq2: healthy", "redis: healthy", "Redis Coordinator", "postgres: healthy"):
-        assert line in said.splitlines()
-    assert "Members: rabbit@rabbitmq1 rabbit@rabbitmq2 rabbit@rabbitmq3" in said
+        assert line in report.splitlines()
+    assert "Members: rabbit@rabbitmq1 rabbit@rabbitmq2 rabbit@rabbitmq3" in report
     assert re.search(r"rabbitmq3 +http://[\d.]+:15674/", said)
     assert "the running stack is up to date" in said
 

@@ -35,7 +35,7 @@ def test_x3_up_restarts_one_broker_after_the_other(stack: Stack) -> None:
     assert "RMQCLUSTER_SETTLE_SECONDS: not set -> 5" in said.splitlines()
     assert sorted(restarted(said)) == list(BROKERS)
     assert all(before[name] != after[name] for name in BROKERS)
-    assert "rabbitmq1: healthy" in said
+    assert "HEALTHY" in said
     host.docker("exec", after["rabbitmq2"], "rabbitmqctl", "authenticate_user", worker, password)
 
 

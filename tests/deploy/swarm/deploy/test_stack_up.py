@@ -27,6 +27,7 @@ from tests.deploy.swarm.deploy.up_rig import (
 )
 from tests.deploy.swarm.stack_fakes import node
 from tests.deploy.swarm.stack_places import add, edit
+from tests.support.printed_lines import closing
 
 pytestmark = pytest.mark.ci
 
@@ -114,7 +115,7 @@ def test_an_address_of_the_stacks_own_server_does_not_remove_it(running, run, mo
         ("RMQCLUSTER_DATABASE_URL", "postgresql://u:canary@10.0.0.1/tasks"),
         ("REDIS_HOST", "10.0.0.1"),
     ):
-        code, _, err = run("up", "--yes", **{name: value})
+        code, _, err = run("--stack", ".", "up", "--yes", **{name: value})
         monkeypatch.delenv(name)
 
         assert (code, running.changes) == (78, [])
@@ -246,3 +247,10 @@ def test_an_image_that_is_too_old_is_not_deployed(swarm, run, monkeypatch, relea
     found, _, err = run("up")
 
     assert (found, "too old to deploy" in err, not swarm.changes) == (code, bool(code), bool(code))
+
+
+def test_up_of_a_healthy_stack_prints_the_verdict_and_warnings_in_place_of_the_report(running, run, monkeypatch):
+    warnings = "warnings: 1 (backlog). See: rmqcluster status"
+    monkeypatch.setattr(health, "health_report", lambda *_: (0, f"Service Health\nredis: healthy\n{warnings}"))
+
+    assert closing(run("up")[1]) == ["HEALTHY  stack fog is up. See: rmqcluster status", warnings]

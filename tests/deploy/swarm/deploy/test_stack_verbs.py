@@ -77,4 +77,4 @@ def test_members_that_are_unknown_are_not_left_out(typed):
 @pytest.mark.ci
 def test_the_verbs_are_imported_without_the_sdk_of_docker():
     modules = "import sys; sys.modules['docker'] = None; from rmqcluster.cli.lifecycle import "
-    subprocess.run([sys.executable, "-c", modules + "changes, faults, removal, setup"], check=True, timeout=60)
+    subprocess.run([sys.executable, "-c", modules + "changes, parts, setup"], check=True, timeout=60)

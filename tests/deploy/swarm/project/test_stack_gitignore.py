@@ -92,7 +92,7 @@ def test_a_file_that_git_cannot_read_gets_a_warning(run, make):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("words", [["env"], ["backup", "old/monday"]])
+@pytest.mark.parametrize("words", [["init"], ["backup", "old/monday"]])
 def test_the_directory_of_an_earlier_release_gets_one(run, server, monkeypatch, words):
     run("init", ".")
     Path(".gitignore").unlink()

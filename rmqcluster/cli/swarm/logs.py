@@ -10,9 +10,8 @@ import click
 
 from rmqcluster.base.commands import UP
 from rmqcluster.base.text import printable
-from rmqcluster.cli.session import echo_json
-from rmqcluster.cli.terminal import echo, say
-from rmqcluster.cli.watch.log_lines import BEFORE_ALL, HEAD, LEVELS, Line, LogQuery
+from rmqcluster.cli.log_lines import BEFORE_ALL, HEAD, LEVELS, Line, LogQuery
+from rmqcluster.cli.terminal import echo, echo_json, say
 from rmqcluster.cluster.status.format import short_name
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service

@@ -1,14 +1,14 @@
 """Reads the journals of hosts over ssh, and merges them by time."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import chain
 from threading import Event
 
 from rmqcluster.base.text import printable
-from rmqcluster.cli.session import echo_json, warn
-from rmqcluster.cli.watch.log_lines import HEAD, LEVELS, Line, LogQuery
+from rmqcluster.cli.log_lines import HEAD, LEVELS, Line, LogQuery, print_lines
+from rmqcluster.cli.terminal import echo_json, warn
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel
 from rmqcluster.deploy.hosts.project import host_of
@@ -53,7 +53,7 @@ class UnitJournal:
         return [line for line in lines if line.reaches(query.level)]
 
 
-def show(fleet: HostFleet, query: LogQuery, print_lines: Callable[[Iterable[Line], bool], None]) -> int:
+def show(fleet: HostFleet, query: LogQuery) -> int:
     """Print the logs that the query selects, and return the exit code."""
     fleet.contact_all(lock=False)
     for failure in fleet.failures.values():

@@ -1,4 +1,4 @@
-"""Prints what `show redis` and `show postgres` report.
+"""Names the *parts* of a cluster, and prints what `show redis` and `show postgres` report.
 
 The facts are read with redis-cli and psql. The caller passes a function that runs that client, on this host or in a
 container.

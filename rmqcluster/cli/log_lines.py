@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from rmqcluster.base.text import printable
+from rmqcluster.cli.terminal import echo, echo_json
+from rmqcluster.cluster.status.format import short_name
 
 LINES = 100  # how many lines are shown by default
 LEVELS = ("debug", "info", "notice", "warning", "error", "critical")
@@ -49,3 +51,12 @@ class LogQuery:
         """Merge the logs by time, and return as many of the last lines as are wanted."""
         merged = sorted((line for log in logs for line in deque(log, self.lines)), key=lambda line: line.at)
         return merged[-self.lines :] if self.lines and not self.per_service else merged
+
+
+def print_lines(lines: Iterable[Line], as_json: bool) -> None:
+    """Print the lines with their members' names, or as one JSON document each."""
+    if as_json:
+        for line in lines:
+            echo_json(line.as_json(), indent=None)
+    elif text := "\n".join(f"{short_name(line.member)} | {printable(line.text)}" for line in lines):
+        echo(text)
