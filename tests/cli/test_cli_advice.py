@@ -26,7 +26,6 @@ ADVICE = (Command("revive rmq2@localhost"), Command("status"), Command("history"
 # A member's errors reach the operator as text, through `from_member`.
 OF_MEMBERS = ("broker/", "client/", "cluster/core/", "cluster/store/")
 NOT_ADVICE = {"cli/demo/parts.py", "deploy/swarm/deploy/inside.py"}  # they speak of the shell that they open
-CONNECTION_NAME = "rmqcluster swarm up"  # in PostgreSQL's list of connections
 
 
 @pytest.fixture(scope="module")
@@ -228,7 +227,7 @@ def test_no_punctuation_touches_the_end_of_a_command(sources):
 def test_no_message_has_another_spelling(texts):
     targets = "|".join(re.findall(r"^([a-z][\w-]*):", (PACKAGE.parent / "Makefile").read_text(), re.MULTILINE))
     other = re.compile(rf"\(on Swarm: (?!up$)|\bmake ({targets})(?![\w-])|rmqcluster (swarm|demo) [a-z]")
-    assert [(str(file), text) for file, text in texts if other.search(text) and text != CONNECTION_NAME] == []
+    assert [(str(file), text) for file, text in texts if other.search(text)] == []
 
 
 @pytest.mark.ci

@@ -80,7 +80,7 @@ class Life:
         command = COMMAND.format((tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT, lived_in.PLUGINS))
         options = ["--tasks", f"--nodes={stage.size}", f"--rabbitmq={stage.series}", f"--quorum-vhosts={APPLICATION}"]
         options += {TlsMode.OFF: [], TlsMode.BOTH: ["--tls=both"], TlsMode.ONLY: ["--tls=1"]}[stage.tls]
-        print(python(self.installed, self.driver.command_environment, "-c", command, "demo", "up", *options))
+        print(python(self.installed, self.driver.command_environment, "-c", command, "--demo", "up", *options))
         self._servers = self.driver.servers()
         self._traffic = traffic.Traffic(self._servers, between_seconds=traffic.SPARSE_SECONDS)
         # A member that holds a classic queue could not leave.

@@ -164,7 +164,7 @@ def test_a_function_with_a_dependency_and_a_secret_runs_over_200_inputs(shop: Sh
     assert shop.ask("tasks.result(tasks.submit(look), 60)") == [1, False, ["shop", "wheels"]]
     assert "worker-small.manager1" in shop.swarm("task", "workers")
     services = shop.host.docker("service", "ls", "--quiet").split()
-    assert KEY not in shop.host.docker("service", "inspect", *services) + shop.swarm("logs")
+    assert KEY not in shop.host.docker("service", "inspect", *services) + shop.swarm("logs", "--per-service")
 
 
 def test_the_same_code_changes_nothing_and_broken_code_neither(shop: Shop) -> None:
@@ -266,7 +266,7 @@ def test_django_in_a_src_layout_has_its_variables_and_submits_a_subtask(shop: Sh
     assert "key: *** ***" in shop.swarm("task", "logs", task)
 
     services = shop.host.docker("service", "ls", "--quiet").split()
-    said += shop.host.docker("service", "inspect", *services) + shop.swarm("logs")
+    said += shop.host.docker("service", "inspect", *services) + shop.swarm("logs", "--per-service")
     said += shop.host.docker("inspect", "rmqcluster-app:fog", *shop.workers())
     assert "canary-of-the-file" not in said
     assert shop.stack.secrets()["POSTGRES_APP_PASS"] not in said

@@ -170,9 +170,10 @@ def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, s
 
 def swarm_in(place: Path, host: Host, variables: dict[str, str], code: Path, *words: str) -> str:
     """The output of the rmqcluster in `code`."""
-    command = ["env", "--chdir", str(place), sys.executable, "-P", "-m", "rmqcluster", "swarm", *words]
+    group = [] if code == PROJECT else ["swarm"]  # as that release spells it
+    command = ["env", "--chdir", str(place), sys.executable, "-P", "-m", "rmqcluster", *group, *words]
     done = host.run(*command, environment={"PYTHONPATH": str(code), **variables}, seconds=MAKE_SECONDS)
-    print(f"$ {code.name}: swarm {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
+    print(f"$ {code.name}: {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
     assert done.returncode == 0
     return done.stdout
 
