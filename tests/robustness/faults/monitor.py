@@ -2,7 +2,7 @@
 
 import signal
 
-from rmqcluster.cluster.rules.monitor_operations import HANG_SECONDS
+from rmqcluster.cluster.core.renewal import HANG_SECONDS
 from tests.robustness.scene import Scene
 from tests.support.common import never, wait_until
 from tests.support.drivers.validator import await_whole
