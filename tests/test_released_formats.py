@@ -4,7 +4,7 @@ so each test shows that the record has an effect.
 
 import os
 import re
-import runpy
+from importlib import import_module
 from importlib.util import find_spec
 from types import SimpleNamespace
 
@@ -105,18 +105,14 @@ def test_its_withdrawn_mandate_is_stored_and_read_as_ours_is(release, function):
     assert_same_code(release, MANDATE, rf"^{function}\(.*?\.$")
 
 
-def test_the_programs_that_it_runs_in_our_images_are_there(release, monkeypatch):
+def test_the_programs_that_it_runs_in_our_images_are_there(release):
+    """They are only imported. Run as programs, they would act on this host's Docker engine."""
     sources = "".join(file.read_text() for file in (release / "rmqcluster").rglob("*.py"))
-    names = re.findall(r'(?:"-m", |^MODULE = )"(rmqcluster\.[\w.]+)"', sources, re.MULTILINE)
-    old_names = {name for name in names if name.startswith(("rmqcluster.swarm.", "rmqcluster.targets."))}
-    run_module, programs = runpy.run_module, []
-    monkeypatch.setattr(runpy, "run_module", lambda name, **_: programs.append(name))
+    names = set(re.findall(r'(?:"-m", |^MODULE = )"(rmqcluster\.[\w.]+)"', sources, re.MULTILINE))
 
-    for name in old_names:
-        run_module(name, run_name="__main__")
-
-    assert len(programs) == 4
-    assert [name for name in (*names, *programs) if find_spec(name) is None] == []
+    assert {"rmqcluster.targets.requests", "rmqcluster.swarm.volumes", "rmqcluster.swarm.end_drain"} < names
+    for name in names:
+        assert not hasattr(import_module(name), "__path__") or find_spec(f"{name}.__main__"), name
 
 
 def assert_same_code(release, file, pattern):
