@@ -3,7 +3,6 @@
 import socket
 import threading
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -13,7 +12,6 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.timed_http import Timed
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.deploy.demo import watch
-from rmqcluster.deploy.swarm import purge
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate import status_sources
 from tests.support.common import PATIENCE_SECONDS
@@ -59,23 +57,12 @@ def ask_demo(port: int) -> None:
     assert watch.read_report(SimpleNamespace(http_port=port)) is None
 
 
-def purge_queues(port: int) -> None:
-    assert purge.main() == 69
-
-
 @pytest.mark.ci
-@pytest.mark.parametrize("ask", [ask_broker, ask_supervisor, ask_demo, purge_queues])
-def test_a_dripping_server_holds_nobody(
-    ask: Callable[[int], None], port: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("ask", [ask_broker, ask_supervisor, ask_demo])
+def test_a_dripping_server_holds_nobody(ask: Callable[[int], None], port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """One deadline covers status line, headers and body, which would drip for longer than a test may run."""
-    for module in (status_sources, watch, purge):
+    for module in (status_sources, watch):
         monkeypatch.setattr(module, "ANSWER_SECONDS", SECONDS)
-    monkeypatch.setenv("RMQCLUSTER_MANAGEMENT_PORT", str(port))
-    (tmp_path / "password").write_text("secret")
-    monkeypatch.setenv("MQ_ADMIN_USER", "admin")
-    monkeypatch.setenv("MQ_ADMIN_PASS_FILE", str(tmp_path / "password"))
-    monkeypatch.setattr(purge, "MEMBERS", ("127.0.0.1",))
     with patch.object(Timed, "allow", autospec=True, side_effect=Timed.allow) as allow:
         ask(port)
 

@@ -46,6 +46,7 @@ from rmqcluster.deploy.rollout.results import validation_findings
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused
 
 VALIDATE_SECONDS = 120.0
+TOO_OLD = "this demo is older than tasks, and gets their accounts when `up` starts it after a `down`. The data stays"
 
 
 @dataclass(frozen=True, slots=True)
