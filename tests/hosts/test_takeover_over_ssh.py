@@ -1,4 +1,4 @@
-"""`up` takes over hosts that were installed by hand, with the code and the manual of an earlier release."""
+"""`up` takes over hosts that were installed by hand, with the code and the manual of the previous release."""
 
 import re
 import shutil
@@ -6,19 +6,18 @@ import subprocess
 
 import pytest
 
-from tests.support.releases import unpack
+from tests.support.releases import PREVIOUS, unpack
 from tests.support.systemd.testbed import systemd_hosts
 from tests.support.systemd.workstation import Workstation, install
 
 pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1800)]
 
-RELEASE = "a848b054"
 NAMES = ("mq1", "mq2", "mq3")
 
 
 def install_by_hand(first, *others):
     """Install the release and a Redis, and return the manual's commands that configure and start a member."""
-    checkout = unpack(RELEASE, first.path("/root/checkout"))
+    checkout = unpack(PREVIOUS, first.path("/root/checkout"))
     manual = (checkout / "docs/hosts.md").read_text().replace("redis.example.org", first.name)
     mask, installation, configure, *_ = re.findall(r"^```sh\n(.*?)^```$", manual, re.DOTALL | re.MULTILINE)
     commit = "git init -q; git add .; git -c user.name=test -c user.email=test@localhost commit -qm release"

@@ -17,8 +17,6 @@ pytestmark = [pytest.mark.broker, pytest.mark.timeout(1800)]  # the first Swarm 
 QUEUE = "orders"
 THIS = None
 CONTAINERS_AND_COMMANDS = [
-    pytest.param(("a4d8dd7a", THIS), id="containers-0.9.1"),
-    pytest.param(("5bd46867", THIS), id="containers-0.14.0"),  # the last images with the old module paths
     pytest.param((PREVIOUS, THIS), id=f"containers-{PREVIOUS_VERSION}"),
     pytest.param((THIS, PREVIOUS), id=f"commands-{PREVIOUS_VERSION}"),
 ]

@@ -14,6 +14,7 @@ import pytest
 from rmqcluster import __version__
 from rmqcluster.deploy.swarm.compose.by_hand import VOLUMES_LABEL
 from rmqcluster.deploy.swarm.deploy import changed_services
+from rmqcluster.errors import ExitCode
 from tests.support.drivers.on_swarm import SwarmDriver
 from tests.support.drivers.traffic import Traffic
 from tests.support.drivers.validator import validated
@@ -22,7 +23,7 @@ from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, unpack
 from tests.support.swarm import engine_suite
 from tests.support.swarm.hosts import Host
 from tests.support.swarm.images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
-from tests.support.swarm.stack import BROKERS, MAKE_SECONDS, POSTGRES, Stack, restarted
+from tests.support.swarm.stack import BROKERS, MAKE_SECONDS, POSTGRES, restarted
 from tests.support.swarm.swarms import Swarm
 
 RELEASE, SERIES = "8181eb3", "4.2"
@@ -98,7 +99,9 @@ def test_a_stack_of_the_previous_release_is_updated(images: Images, single: Swar
     assert "fog_" not in host.docker("volume", "ls")
 
 
-def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, single: Swarm, tmp_path: Path) -> None:
+def test_an_old_stack_is_refused_while_it_runs_and_opens_once_it_is_down(
+    upgrade_images: Images, single: Swarm, tmp_path: Path
+) -> None:
     host, release = single.manager, unpack(RELEASE, tmp_path / "release")
     (release / "Dockerfile").write_text(ITS_IMAGE)
     host.docker("build", "--network", "none", "--tag", IMAGE, str(release), seconds=MAKE_SECONDS)
@@ -106,27 +109,23 @@ def test_members_of_a_release_are_updated_one_by_one(upgrade_images: Images, sin
     typed = partial(swarm_in, release, host, variables)
     typed(release, "env")
     typed(release, "up")
-    stack = Stack(single, tmp_path, TASKS="no")
-    identity = stack.status()["cluster_id"]
-    said = typed(PROJECT, "up")
-    assert "postgres: entrypoint: locks its volume" in said
-    assert "changed by hand" not in said
-    assert restarted(said) == []
-    assert "the running stack is up to date" in typed(PROJECT, "up")
-
+    identity = json.loads(typed(release, "run", "status", "--json"))["cluster_id"]
     tag_member(single.hosts, SERIES)
-    with stack.under_load(restarts=BROKERS):
-        said = typed(PROJECT, "up")
+    containers = host.docker("ps", "--quiet")
 
-    assert sorted(restarted(said)) == list(BROKERS)
-    assert stack.status()["cluster_id"] == identity
+    assert PREVIOUS_VERSION in typed(PROJECT, "up", "--yes", exit_code=ExitCode.DEGRADED)
+    assert host.docker("ps", "--quiet") == containers
+
+    typed(PROJECT, "down", "--yes")
+    typed(PROJECT, "up")
+    assert json.loads(typed(PROJECT, "status", "--json"))["cluster_id"] == identity
     assert "add rabbitmq5" in typed(PROJECT, "scale", "5", "--plan")
-    assert "RABBITMQ_SERIES" not in stack.env_file.read_text()
+    assert "RABBITMQ_SERIES" not in (tmp_path / "stack.env").read_text()
 
 
 @pytest.mark.timeout(1800)
 @needs_cached_pip
-def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, single: Swarm, tmp_path: Path) -> None:
+def test_an_old_stack_with_tasks_opens_and_its_backup_restores(images: Images, single: Swarm, tmp_path: Path) -> None:
     host, release = single.manager, unpack(WITH_FUNCTIONS, tmp_path / "release")
     place, backup = tmp_path / "fog", str(tmp_path / "fog.zip")
     variables = {"ENV_FILE": str(place / ".env"), "SINGLE_HOST": "1", **images.names}
@@ -146,16 +145,12 @@ def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, s
         shop.open(database_url(driver, "app", "POSTGRES_APP_PASS"), database_url(driver, "scheduler", "POSTGRES_PASS"))
         typed(release, "backup", backup)
 
-        traffic = Traffic(driver.servers())
-        with validated(driver, traffic) as allowance, shop.taking_orders():
-            allowance.restarted.update(driver.nodes())
-            assert START_SCRIPT in typed(PROJECT, "init", ".").partition("kept")[2]
-            (place / START_SCRIPT).unlink()
-            typed(PROJECT, "init", ".")
-            typed(PROJECT, "build")
-            said = typed(PROJECT, "up")
-        traffic.delete()
-        assert sorted(restarted(said)) == list(BROKERS)
+        typed(PROJECT, "down", "--yes")
+        assert START_SCRIPT in typed(PROJECT, "init", ".").partition("kept")[2]
+        (place / START_SCRIPT).unlink()
+        typed(PROJECT, "init", ".")
+        typed(PROJECT, "build")
+        typed(PROJECT, "up")
         assert releases_in(host) == dict.fromkeys(before, __version__)
         assert "the running stack is up to date" in typed(PROJECT, "up")
         by_hand.assert_intact()
@@ -168,14 +163,14 @@ def test_a_stack_with_tasks_is_updated_and_its_backup_restores(images: Images, s
         shop.run_the_manuals_programs(PROJECT)
 
 
-def swarm_in(place: Path, host: Host, variables: dict[str, str], code: Path, *words: str) -> str:
+def swarm_in(place: Path, host: Host, variables: dict[str, str], code: Path, *words: str, exit_code: int = 0) -> str:
     """The output of the rmqcluster in `code`."""
     group = [] if code == PROJECT else ["swarm"]  # as that release spells it
     command = ["env", "--chdir", str(place), sys.executable, "-P", "-m", "rmqcluster", *group, *words]
     done = host.run(*command, environment={"PYTHONPATH": str(code), **variables}, seconds=MAKE_SECONDS)
     print(f"$ {code.name}: {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)
-    assert done.returncode == 0
-    return done.stdout
+    assert done.returncode == exit_code
+    return done.stderr if exit_code else done.stdout
 
 
 def build_images_of(release: Path, host: Host) -> None:

@@ -58,6 +58,8 @@ def test_forwarding_goes_on_and_the_password_goes_only_to_a_named_source(earlier
         forwards_more()
 
         install_this_code(installed)
+        if release != PREVIOUS:
+            demo.run("--demo", "down", "--yes")
         demo.run("--demo", "up", "--yes")
         forwards_more()
         demo.run("--demo", "rotate", "cookie", "--yes")
