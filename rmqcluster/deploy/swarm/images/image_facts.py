@@ -142,6 +142,8 @@ def running_releases(engine: Engine, stack: str) -> Releases:
     """Return the release of rmqcluster in each member's running container. Raises EngineUnavailable."""
     members = [service for name, service in sorted(engine.services(stack).items()) if name in MEMBERS]
     running = [(member, task) for member in members for task in engine.tasks(member.id) if task.state == "running"]
+    if not running:
+        return {}
     own_node = engine.my_node()
     by_image: dict[str, str | None] = {}
     for member, task in sorted(running, key=lambda pair: pair[1].node_id != own_node):  # this host answers fastest
