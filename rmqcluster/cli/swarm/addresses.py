@@ -12,7 +12,7 @@ from rmqcluster.broker.conf.haproxy import AMQP, listener_name
 from rmqcluster.cli import connecting
 from rmqcluster.cli.app_environment import AppEnvironment, ReadByShell, say_left_out
 from rmqcluster.cli.connecting import ClientAccess
-from rmqcluster.cli.swarm.group import project_to_deploy
+from rmqcluster.cli.swarm.opening import project_to_deploy
 from rmqcluster.cli.terminal import say
 from rmqcluster.deploy.swarm.deploy import report, tls
 from rmqcluster.deploy.swarm.engine.client import Engine

@@ -16,8 +16,8 @@ from rmqcluster.base.steps import to_paste
 from rmqcluster.cli import rollout
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import Question, RunOptions, confirm
-from rmqcluster.cli.swarm import addresses, group, host_labels
-from rmqcluster.cli.swarm.group import ask, place
+from rmqcluster.cli.swarm import addresses, host_labels, opening
+from rmqcluster.cli.swarm.opening import ask, place
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.rollout import transient
@@ -69,7 +69,7 @@ def examine(target: StackTarget, *, before_build: bool) -> CheckResult:
     being checked.
     """
     with place(target) as inside:
-        stack_project = group.own_project(target, inside.engine)
+        stack_project = opening.own_project(target, inside.engine)
         if before_build:
             stack = up.check(stack_project, inside.engine)
             findings = validation.without_image(stack_project, stack)
@@ -102,7 +102,7 @@ def run_app(target: StackTarget, application: AppOptions, *, yes: bool) -> int:
     modules = application.modules or app_context.django_project(stack_project, source, env_file, os.environ, say)
     edits = app_settings.edits(stack_project, modules, source, secrets, os.environ, env_file)
     with place(target) as inside:
-        group.refuse_takeover(target, stack_project, inside.engine)
+        opening.refuse_takeover(target, stack_project, inside.engine)
         with waiting_for("the image", say) as progress:
             up.check(stack_project.having(edits), inside.engine)
             app_image.build(stack_project.having(edits), inside.engine, progress)
@@ -133,7 +133,7 @@ def roll_out(
     dotenv = target.dotenv
     with place(target) as inside:
         try:
-            as_written = group.own_project(target, inside.engine)
+            as_written = opening.own_project(target, inside.engine)
             stack_project = as_written.having(edits)
             host_labels.offer(inside.engine, stack_project, options)
             prepared = up.prepare(stack_project, inside.engine)
@@ -150,7 +150,7 @@ def roll_out(
         # An empty command name means that the stack's lock is not taken.
         with stack_platform(inside, prepared, "" if options.only_plan else str(UP), say) as platform:
             # Another directory may have deployed the stack while this command waited for an answer.
-            group.refuse_takeover(target, as_written, inside.engine)
+            opening.refuse_takeover(target, as_written, inside.engine)
             with waiting_for("the plan", say):
                 plan = deployment.plan(prepared, platform, inside, remove_leftovers=options.remove_leftovers)
                 secret_history = replaced_secrets.read(inside.engine, prepared, platform.observe())
@@ -172,7 +172,7 @@ def roll_out(
             agreed()
             platform.guard()  # raises if this command has lost the stack's lock
             replaced_secrets.record(inside.engine, inside.stack, secret_history)
-            group.keep_from_git(target.directory)
+            opening.keep_from_git(target.directory)
             publishing.record(dotenv, stack_project.variables, say)
             if options.reclaim_volumes:
                 environment.set_values(dotenv, reclaimed)

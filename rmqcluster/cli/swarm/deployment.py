@@ -20,7 +20,7 @@ from rmqcluster.cli.log_lines import LogQuery
 from rmqcluster.cli.named_cluster import named
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions, TypedName
-from rmqcluster.cli.swarm import addresses, changes, directory, group, logs, parts, rotate
+from rmqcluster.cli.swarm import addresses, changes, directory, logs, opening, parts, rotate
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.rollout.questions import Observer
@@ -84,7 +84,7 @@ class Stack(ClusterDeployment[StackTarget]):
     def render(self) -> None:
         """Print the stack file as `up` would deploy it, with absolute paths."""
         files = self.target.directory
-        with group.place(self.target) as inside:
+        with opening.place(self.target) as inside:
             prepared = up.prepare(wanted.find(files, os.environ), inside.engine)
             click.echo(stack_file.text(stack_file.absolute(prepared.deployable(prepared.stack), files)))
 

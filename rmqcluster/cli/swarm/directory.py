@@ -8,7 +8,7 @@ import click
 
 from rmqcluster.base.commands import BUILD_UP, shell_word
 from rmqcluster.cli.shell import choose_shell
-from rmqcluster.cli.swarm.group import project_to_deploy
+from rmqcluster.cli.swarm.opening import project_to_deploy
 from rmqcluster.cli.terminal import say
 from rmqcluster.deploy.swarm.project import directory, environment, gitignore, init_choices, without_tasks
 from rmqcluster.deploy.swarm.project.wanted import EXAMPLE, dotenv

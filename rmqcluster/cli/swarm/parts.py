@@ -9,7 +9,7 @@ from rmqcluster.cli.forwarding import has_terminal
 from rmqcluster.cli.log_lines import LogQuery
 from rmqcluster.cli.parts import RABBITMQ, is_tool_call, print_result, show_postgres, show_redis
 from rmqcluster.cli.swarm import logs
-from rmqcluster.cli.swarm.group import ask, place
+from rmqcluster.cli.swarm.opening import ask, place
 from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE
 from rmqcluster.deploy.swarm.deploy import report

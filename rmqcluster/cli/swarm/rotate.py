@@ -7,7 +7,7 @@ from dataclasses import replace
 from rmqcluster.base.commands import UP
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.swarm.changes import agree_to_returning, roll_out
-from rmqcluster.cli.swarm.group import own_project, place
+from rmqcluster.cli.swarm.opening import own_project, place
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.deploy.rollout.model import Consent
 from rmqcluster.deploy.rollout.questions import Observer

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from rmqcluster.cli.swarm.group import place
+from rmqcluster.cli.swarm.opening import place
 from rmqcluster.deploy.swarm.deploy import acts
 from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.operate.targets.choice import TheStack

@@ -13,7 +13,7 @@ from rmqcluster.base.config.load import load
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.cli.swarm import changes as swarm_changes
-from rmqcluster.cli.swarm import group
+from rmqcluster.cli.swarm import opening
 from rmqcluster.cluster.core.model import Marker, Stage
 from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.deploy.rollout.questions import Observer
@@ -217,7 +217,7 @@ def test_volumes_of_another_size_are_not_reclaimed(swarm, run, monkeypatch):
 
 
 def test_render_shows_the_ports_of_a_larger_stack_before_it_is_scaled(running, run, monkeypatch):
-    monkeypatch.setattr(group, "place", lambda _: nullcontext(running))
+    monkeypatch.setattr(opening, "place", lambda _: nullcontext(running))
 
     ports_of_three = run("render")[1].count('"published"')
 

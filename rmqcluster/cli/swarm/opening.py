@@ -1,4 +1,4 @@
-"""The helpers that all commands for a stack share.
+"""Opens a stack and its project for a command, and refuses a stack that another directory has deployed.
 
 A `Project` is the stack's directory with its variables, and `Inside` runs programs in the stack's containers.
 """
