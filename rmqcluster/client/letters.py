@@ -42,12 +42,26 @@ class Letter:
 def encode_body(content: dict[str, Any]) -> bytes:
     """Encode a letter's content as JSON.
 
-    Raises ValueError if the result is too long or a number is not finite, and TypeError for a type that JSON lacks.
+    Raises ValueError if the result is too long or a number is not finite, and TypeError for a type that JSON lacks
+    or a key that is not text.
     """
     body = json.dumps(content, allow_nan=False, separators=(",", ":")).encode()
     if len(body) > LETTER_BYTES_MAX:
         raise ValueError(f"{len(body)} bytes are more than the {LETTER_BYTES_MAX} that the bus takes")
+    _check_keys(content)
     return body
+
+
+def _check_keys(value: Any) -> None:
+    """Raise TypeError for a key that JSON would turn into text, after which it may even replace another key."""
+    if isinstance(value, dict):
+        for key, item in value.items():
+            if not isinstance(key, str):
+                raise TypeError(f"the bus takes only keys that are text, not {key!r}; convert it with str()")
+            _check_keys(item)
+    elif isinstance(value, list | tuple):
+        for item in value:
+            _check_keys(item)
 
 
 def build_properties(kind: str, sender: Peer, user: str, sequence: int) -> pika.BasicProperties:

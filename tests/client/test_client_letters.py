@@ -60,6 +60,12 @@ def test_no_letter_is_longer_than_all_take() -> None:
         encode_body({"value": "x" * 70_000})
 
 
+@pytest.mark.parametrize("value", [{7: 3}, {1: "a", "1": "b"}, [({"a": {None: 1}},)]])
+def test_a_key_that_would_arrive_changed_is_refused(value: object) -> None:
+    with pytest.raises(TypeError, match="keys that are text"):
+        encode_body({"value": value})
+
+
 def test_one_who_floods_does_not_silence_the_others() -> None:
     """Each sender gets its turn, and fills only its own room."""
     waiting: FairQueue[str] = FairQueue(limit=3)
