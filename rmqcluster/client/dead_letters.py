@@ -30,7 +30,6 @@ from pika.adapters.blocking_connection import BlockingChannel
 from rmqcluster.base.retry import Retry
 from rmqcluster.client.bindings import bind
 from rmqcluster.client.errors import Closed, NotConfirmed, Refused, Returned
-from rmqcluster.client.pika_connection import UnreadProperties
 from rmqcluster.client.publisher import TRY_HEADER, Publisher, Receipt
 from rmqcluster.client.servers import Servers, configured
 from rmqcluster.client.topology import messages_in, through_any
@@ -286,7 +285,7 @@ class _Renewal:
                 self._warn(self._obstacle)
                 return
             for tag, future in [(tag, self._copy(letter)) for tag, letter in part]:
-                error = "their properties cannot be read" if future is None else _wait_for(channel, future).exception()
+                error = _wait_for(channel, future).exception()
                 if error is None:
                     yield tag
                     continue
@@ -294,10 +293,8 @@ class _Renewal:
                 if isinstance(error, NotConfirmed):  # Any other error concerns only this letter.
                     self._obstacle = error
 
-    def _copy(self, letter: DeadLetter) -> "Future[Receipt] | None":
-        """Publish a copy of one letter. Return None if its properties could not be read, as a copy would lose them."""
-        if isinstance(letter.properties, UnreadProperties):
-            return None
+    def _copy(self, letter: DeadLetter) -> "Future[Receipt]":
+        """Publish a copy of one letter."""
         properties = _properties_for_copy(letter, self._servers, _origin_headers(letter, letter.given_up_at))
         return self._publisher.publish(self._name, letter.routing_key, letter.body, properties)
 
@@ -380,8 +377,8 @@ def origin(headers: Mapping[str, Any]) -> tuple[Any, Any, Mapping[str, Any]]:
     """Return a letter's last queue, its routing key there, and its latest entry in `x-death`.
 
     The queue is read from our own header, if there is one. The key is then None and the entry is empty, because our
-    copies keep their routing key. Otherwise the broker has dead-lettered the message, as it does when a runner of
-    slices rejects one, and all three come from `x-death`.
+    copies keep their routing key. Otherwise the broker has dead-lettered the message, as it does at a slice's
+    delivery limit, and all three come from `x-death`.
     """
     deaths = None if QUEUE_HEADER in headers else headers.get("x-death")
     death = deaths[0] if isinstance(deaths, list) and deaths and isinstance(deaths[0], dict) else {}

@@ -1,24 +1,41 @@
-"""Adds support for floats in message headers. Before 1.5, pika refuses to write them, and truncates those it reads.
+"""Decodes message headers so that none is lost or changed, and encodes those that pika cannot.
 
-`pika_connection.py` calls this. In AMQP, every header value begins with a one-byte type tag: `F` for a table, `A` for
-an array, and `f` or `d` for a float. Values of all other types are left to pika.
+Before 1.5, pika truncates the floats that it reads, refuses to write any, and fails on a timestamp in milliseconds.
+From 1.5 on, it turns such a timestamp into an integer, and rejects a message whose headers are deeply nested.
+
+In AMQP, every header value begins with a one-byte type tag: `F` for a table, `A` for an array, `f` or `d` for a float,
+and `T` for a timestamp. Values of all other types are left to pika.
 """
 
+import logging
 import math
 import struct
-from collections.abc import Iterator
 from copy import copy
 from typing import Any
 
 from pika import BasicProperties, data
+from pika.exceptions import InvalidFieldTypeException
 
+log = logging.getLogger("rmqcluster.client")
+
+# AMQP 0-9-1 limits properties to one frame, but publishers of other protocols can send megabytes of tiny values.
+VALUES_MAX = 1_000_000
+DEPTH_MAX = 32  # how deeply pika 1.5 lets tables and arrays nest
+TIMESTAMP_MAX = 253_402_300_799  # the last second of the year 9999, with which `datetime` ends
+UNREAD_HEADER = "x-rmqcluster-headers"  # the bytes of all headers, if they cannot be taken apart
 _LENGTH = struct.Struct(">I")
+_TIMESTAMP = struct.Struct(">Q")
 _FLOATS = {b"f": struct.Struct(">f"), b"d": struct.Struct(">d")}
-_MAYBE_TRUNCATED = getattr(data, "long", ())  # the type that pika gives floats and 64-bit integers before 1.5
 
 
-class WithFloats:
-    """A wrapper that pika can encode in place of properties whose headers contain floats."""
+class RawValue(bytes):
+    """A header value that cannot be decoded, beginning with its type tag. It is published again as it came."""
+
+    __slots__ = ()
+
+
+class WithOwnHeaders:
+    """A wrapper that pika can encode in place of properties whose headers contain a float or a `RawValue`."""
 
     INDEX = BasicProperties.INDEX
 
@@ -35,28 +52,81 @@ class WithFloats:
         return [raw[:offset], _encode_value(dict(self._properties.headers))[1:], raw[offset + _LENGTH.size :]]
 
 
-def decode_properties(raw: bytes) -> BasicProperties:
-    """Decode a message's properties, with the floats in its headers intact.
+def encodable(properties: BasicProperties) -> Any:
+    """Return what to give to pika for publishing, so that it neither refuses nor changes a header."""
+    return WithOwnHeaders(properties) if _needs_own_encoding(properties.headers) else properties
 
-    Raises ValueError for NaN and infinity, because a message with such a header could not be published again.
-    """
+
+def _needs_own_encoding(value: Any) -> bool:
+    """Tell whether a header value is or contains a float or a `RawValue`."""
+    if isinstance(value, dict | list):
+        return any(map(_needs_own_encoding, value.values() if isinstance(value, dict) else value))
+    return isinstance(value, float | RawValue)
+
+
+def decode_properties(raw: bytes) -> BasicProperties:
+    """Decode a message's properties. Whatever cannot be decoded in its headers is kept as bytes."""
     properties = BasicProperties()
-    properties.decode(raw)
-    values = list(_plain_values(properties.headers)) if properties.headers else []
-    if any(isinstance(value, _MAYBE_TRUNCATED) for value in values):
-        properties.headers = _decode_value(b"F" + raw[_start_of_headers(raw) :], 0)[0]
-    elif any(isinstance(value, float) and not math.isfinite(value) for value in values):
-        raise ValueError("a header holds NaN or infinity")
+    if not int.from_bytes(raw[:2]) & BasicProperties.FLAG_HEADERS:
+        properties.decode(raw)
+        return properties
+    start = _start_of_headers(raw)
+    end = start + _LENGTH.size + _LENGTH.unpack_from(raw, start)[0]
+    properties.decode(raw[:start] + _LENGTH.pack(0) + raw[end:])
+    try:
+        properties.headers = _Decoder(b"F" + raw[start:end]).value()
+    except (ValueError, IndexError, struct.error, InvalidFieldTypeException) as error:
+        log.warning("the headers of a message cannot be read, and are kept as bytes in %s: %r", UNREAD_HEADER, error)
+        properties.headers = {UNREAD_HEADER: raw[start + _LENGTH.size : end]}
     return properties
 
 
-def _plain_values(value: Any) -> Iterator[Any]:
-    """Yield all that a header value holds, apart from its tables and arrays themselves."""
-    if isinstance(value, dict | list):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _plain_values(item)
-    else:
-        yield value
+class _Decoder:
+    """Reads encoded header values, one after the other."""
+
+    def __init__(self, raw: bytes) -> None:
+        self._raw = raw
+        self._offset = 0
+        self._count = 0
+
+    def value(self, depth: int = 0) -> Any:
+        """Decode the next value, which is inside `depth` tables and arrays. Raises ValueError after `VALUES_MAX`."""
+        self._count += 1
+        if self._count > VALUES_MAX:
+            raise ValueError(f"they have more than {VALUES_MAX} values")
+        raw, start = self._raw, self._offset
+        tag = raw[start : start + 1]
+        if tag in (b"F", b"A"):
+            return self._container(tag, depth)
+        if float_format := _FLOATS.get(tag):
+            number = float_format.unpack_from(raw, start + 1)[0]
+            self._offset += 1 + float_format.size
+            # A broker closes a connection that sends NaN or infinity, so a copy has to carry them as a byte array.
+            return number if math.isfinite(number) else raw[start : self._offset]
+        if tag == b"T" and _TIMESTAMP.unpack_from(raw, start + 1)[0] > TIMESTAMP_MAX:
+            self._offset += 1 + _TIMESTAMP.size
+            return RawValue(raw[start : self._offset])
+        value, self._offset = data.decode_value(raw, start)
+        return value
+
+    def _container(self, tag: bytes, depth: int) -> Any:
+        """Decode the next value, which is a table or an array."""
+        start = self._offset
+        self._offset += 1 + _LENGTH.size
+        end = self._offset + _LENGTH.unpack_from(self._raw, start + 1)[0]
+        if depth > DEPTH_MAX:
+            self._offset = end
+            return RawValue(self._raw[start:end])
+        if tag == b"A":
+            items = []
+            while self._offset < end:
+                items.append(self.value(depth + 1))
+            return items
+        table = {}
+        while self._offset < end:
+            name, self._offset = data.decode_short_string(self._raw, self._offset)
+            table[name] = self.value(depth + 1)
+        return table
 
 
 def _start_of_headers(raw: bytes) -> int:
@@ -75,8 +145,10 @@ def _start_of_headers(raw: bytes) -> int:
 def _encode_value(value: Any) -> bytes:
     """Encode a header value, beginning with its type tag. Raises ValueError for NaN and infinity."""
     pieces: list[bytes] = []
+    if isinstance(value, RawValue):
+        return value
     if isinstance(value, float):
-        if not math.isfinite(value):  # Consumers that use pika could not read such a message's properties.
+        if not math.isfinite(value):  # The broker would close the connection.
             raise ValueError(f"a header cannot hold {value}; give a finite number, or text")
         return b"d" + _FLOATS[b"d"].pack(value)
     if isinstance(value, dict):
@@ -90,21 +162,3 @@ def _encode_value(value: Any) -> bytes:
         return b"".join(pieces)
     content = b"".join(pieces)
     return (b"F" if isinstance(value, dict) else b"A") + _LENGTH.pack(len(content)) + content
-
-
-def _decode_value(raw: bytes, offset: int) -> tuple[Any, int]:
-    """Decode the header value that begins at `offset`. Return it, and the offset of the next value."""
-    tag = raw[offset : offset + 1]
-    if float_format := _FLOATS.get(tag):
-        return float_format.unpack_from(raw, offset + 1)[0], offset + 1 + float_format.size
-    if tag not in (b"F", b"A"):
-        return data.decode_value(raw, offset)  # type: ignore[no-any-return]
-    size = _LENGTH.unpack_from(raw, offset + 1)[0]
-    offset = offset + 1 + _LENGTH.size
-    fields = []
-    end = offset + size
-    while offset < end:
-        name, offset = data.decode_short_string(raw, offset) if tag == b"F" else (None, offset)
-        item, offset = _decode_value(raw, offset)
-        fields.append((name, item))
-    return dict(fields) if tag == b"F" else [item for _, item in fields], offset

@@ -43,21 +43,27 @@ class Outgoing:
     not_before: float = 0.0  # the earliest time for the next try
     sent_at: float = 0.0  # the time of the latest try
 
+    @property
+    def message_id(self) -> str:
+        return as_text(self.properties.message_id)
+
     def is_late(self, now: float) -> bool:
         """Tell whether its deadline has passed: `send_by` if it was never sent, and `ends_at` otherwise."""
         return now >= (self.ends_at if self.tries else self.send_by)
 
     def matches(self, method: Any, properties: pika.BasicProperties, body: bytes) -> bool:
-        """Tell whether this is the message that the broker has returned.
-
-        A returned message has no id if pika cannot decode its properties, so a missing id matches too.
-        """
+        """Tell whether this may be the message that the broker has returned."""
         return (
-            properties.message_id in (self.properties.message_id, None)
+            properties.message_id == self.properties.message_id
             and as_text(method.exchange) == as_text(self.exchange)
             and as_text(method.routing_key) == as_text(self.routing_key)
             and body == self.body
         )
+
+    def differences(self, properties: pika.BasicProperties) -> int:
+        """Return in how many headers this differs from a returned message, which the broker may have edited."""
+        sent, returned = self.properties.headers or {}, properties.headers or {}
+        return sum(sent.get(name) != returned.get(name) for name in sent.keys() | returned.keys())
 
     def failure(self, why: str, refused: Refused | None) -> Exception:
         """Return the exception that the caller gets if the message is given up now.
@@ -65,7 +71,7 @@ class Outgoing:
         `why` is the text for an `Unsent` or `Unknown`. `refused` is the refusal that keeps the message from being sent,
         if there is one. After an unanswered try the outcome is always `Unknown`, because that try may have arrived.
         """
-        message_id = self.properties.message_id
+        message_id = self.message_id
         if refused is not None and not self.unanswered:
             return refused
         if self.nacked and not self.unanswered:

@@ -1,10 +1,9 @@
 """Subclasses of pika's connection, with the changes that depend on pika's private methods.
 
-They batch writes, leave the detection of a silent server to `connection.py`, support floats in headers, and survive
-messages whose properties pika cannot decode.
+They batch writes, leave the detection of a silent server to `connection.py`, and have `headers.py` decode the headers
+that pika would lose or change.
 """
 
-import logging
 import struct
 import time
 import warnings
@@ -18,17 +17,9 @@ from pika.heartbeat import HeartbeatChecker
 
 from rmqcluster.client import headers
 
-log = logging.getLogger("rmqcluster.client")
-
 BATCH_BYTES = 64 * 1024  # Batches are kept small, because pika copies the rest of a buffer after each partial write.
-# AMQP 0-9-1 limits properties to one frame of 128 KiB, but publishers of other protocols can exceed that.
-PROPERTIES_BYTES_MAX = 1024 * 1024
 _FRAME_START = struct.Struct(">BHL")  # frame type, channel, frame size
 _HEADER_FRAME = struct.Struct(">BHLLQ")  # frame type, channel, frame size, class and weight, body size
-
-
-class UnreadProperties(pika.BasicProperties):  # type: ignore[misc]
-    """Empty properties, which take the place of those that could not be decoded."""
 
 
 class _HeartbeatSender(HeartbeatChecker):  # type: ignore[misc]  # pika has no types
@@ -109,13 +100,6 @@ class PikaConnection(SelectConnection):  # type: ignore[misc]
             raise ValueError(f"properties and headers take {size} bytes, but frame_max is {self.params.frame_max}")
         super()._output_marshaled_frames(marshaled_frames)
 
-    def _send_message(self, channel_number: int, method_frame: Any, content: tuple[Any, bytes]) -> None:
-        """Send a message, and encode its headers ourselves if pika cannot, as before 1.5 if they contain a float."""
-        try:
-            super()._send_message(channel_number, method_frame, content)
-        except amqp.UnsupportedAMQPFieldException:  # pika raises this before it sends anything.
-            super()._send_message(channel_number, method_frame, (headers.WithFloats(content[0]), content[1]))
-
 
 class BriefConnection(PikaConnection):
     """The connection inside a short-lived `BlockingConnection`.
@@ -136,18 +120,6 @@ def connect_briefly(parameters: pika.ConnectionParameters) -> pika.BlockingConne
 
 
 def _decode_header(raw: bytes) -> pika.frame.Header:
-    """Decode the frame that holds a message's properties.
-
-    Properties that are too large or cannot be decoded are left out. Otherwise their message would break every
-    connection to which it is delivered, or pika would discard it.
-    """
-    _, channel, size, _, body_size = _HEADER_FRAME.unpack_from(raw)
-    if size > PROPERTIES_BYTES_MAX:
-        why = f"{size} bytes are more than {PROPERTIES_BYTES_MAX}"
-    else:
-        try:
-            return pika.frame.Header(channel, body_size, headers.decode_properties(raw[_HEADER_FRAME.size : -1]))
-        except (RecursionError, ValueError, OverflowError, OSError, amqp.ProtocolSyntaxError) as error:
-            why = repr(error)
-    log.warning("the properties of a message cannot be read, and are left out: %s", why)
-    return pika.frame.Header(channel, body_size, UnreadProperties())
+    """Decode the frame that holds a message's properties."""
+    _, channel, _, _, body_size = _HEADER_FRAME.unpack_from(raw)
+    return pika.frame.Header(channel, body_size, headers.decode_properties(raw[_HEADER_FRAME.size : -1]))

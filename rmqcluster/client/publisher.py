@@ -26,6 +26,7 @@ from pika.exceptions import ChannelClosed
 from rmqcluster.client.bindings import may_be_spreading
 from rmqcluster.client.connection import NOT_FOUND, Connection
 from rmqcluster.client.errors import Closed, Full, Refused, Returned, Unknown
+from rmqcluster.client.headers import encodable
 from rmqcluster.client.lifecycle import PublishFuture, on_fork
 from rmqcluster.client.outgoing import Outgoing, upload_seconds
 from rmqcluster.client.refusals import REPLIES as REPLIES
@@ -340,7 +341,7 @@ class Publisher:
             message.properties.headers = {**(message.properties.headers or {}), TRY_HEADER: message.tries}
         destination = message.exchange, message.routing_key
         try:
-            self._channel.basic_publish(*destination, message.body, message.properties, mandatory=message.mandatory)
+            self._channel.basic_publish(*destination, message.body, encodable(message.properties), message.mandatory)
         # pika raises many kinds of error for a value that AMQP cannot carry, and sends nothing.
         except Exception as error:
             refused = Refused(f"AMQP cannot carry this body, name or property: {error!r:.300}")
@@ -351,9 +352,12 @@ class Publisher:
         self._sent[self._tag] = message
 
     def _on_return(self, channel: Channel, method: Any, properties: pika.BasicProperties, body: bytes) -> None:
-        """Mark a message that the broker has returned as unroutable. The broker's ack for it follows next."""
-        matches = (candidate for candidate in self._sent.values() if candidate.matches(method, properties, body))
-        message = next((candidate for candidate in matches if not candidate.returned), None)
+        """Mark a message that the broker has returned as unroutable. The broker's ack for it follows next.
+
+        Messages may share their id and body, and still be routed differently because of their headers.
+        """
+        matches = (sent for sent in self._sent.values() if not sent.returned and sent.matches(method, properties, body))
+        message = min(matches, key=lambda sent: sent.differences(properties), default=None)
         if message is not None:
             message.returned = f"{method.reply_text} for exchange {method.exchange!r}, key {method.routing_key!r}"
 
@@ -385,12 +389,12 @@ class Publisher:
         """Act on the broker's answer to one message: complete its future, or schedule another try."""
         if acked and not message.returned:
             self._nacked_since = math.inf
-            self._end(message, Receipt(message.properties.message_id, message.tries))
+            self._end(message, Receipt(message.message_id, message.tries))
         elif acked and _may_have_missed_binding(message):
             _postpone_for_binding(message)
             self._waiting.append(message)
         elif acked:
-            self._end(message, Returned(message.properties.message_id, f"returned: {message.returned}"))
+            self._end(message, Returned(message.message_id, f"returned: {message.returned}"))
         else:
             message.nacked = True
             message.returned = ""
@@ -422,18 +426,20 @@ def no_room(timeout: float) -> Full:
 
 
 def identified(properties: pika.BasicProperties | None) -> pika.BasicProperties:
-    """Return a copy of the properties that has a message id as text. A missing id is generated.
+    """Return a copy of the properties that has a message id, as text if it is UTF-8. A missing id is generated.
 
     The properties are copied because the caller may change them for the next message.
     """
     if properties is None:
         return pika.BasicProperties(message_id=uuid.uuid4().hex)
     copied = copy(properties)
-    message_id = properties.message_id or uuid.uuid4().hex
+    copied.message_id = properties.message_id or uuid.uuid4().hex
+    if isinstance(copied.message_id, bytes):
+        with suppress(UnicodeDecodeError):
+            copied.message_id = copied.message_id.decode()
     # Headers that cannot be copied cannot be encoded either, so the message is refused when it is sent.
     with suppress(TypeError, RecursionError):
         copied.headers = deepcopy(properties.headers)
-    copied.message_id = message_id.decode(errors="backslashreplace") if isinstance(message_id, bytes) else message_id
     return copied
 
 
@@ -468,7 +474,7 @@ def _blame(message: Outgoing, objection: Objection, is_alone: bool) -> Exception
     The message is blamed if it `is_alone` in flight, or if the broker's text applies to it. A refusal ends it at once.
     A crash is counted against it and delays its next try, and `CRASHES_MAX` crashes end it.
     """
-    message_id = message.properties.message_id
+    message_id = message.message_id
     size = len(message.body)
     if not is_alone and not objection.applies_to(message.exchange, message.routing_key, message.properties, size):
         return None

@@ -12,13 +12,9 @@ from pika.adapters.select_connection import SelectConnection
 
 from rmqcluster.client import Server
 from rmqcluster.client.connection import parameters
-from rmqcluster.client.pika_connection import (
-    BATCH_BYTES,
-    PROPERTIES_BYTES_MAX,
-    PikaConnection,
-    UnreadProperties,
-    connect_briefly,
-)
+from rmqcluster.client.headers import encodable
+from rmqcluster.client.pika_connection import BATCH_BYTES, PikaConnection, connect_briefly
+from rmqcluster.client.publisher import identified
 
 CHANNEL = 3
 
@@ -64,7 +60,7 @@ def nested(depth):
 
 def written(properties):
     wire = Wire()
-    wire.channel.basic_publish("", "queue", b"body", properties)
+    wire.channel.basic_publish("", "queue", b"body", encodable(properties))
     return wire.written[1]
 
 
@@ -86,16 +82,59 @@ def test_every_overridden_method_still_exists() -> None:
     assert "_impl_class" in inspect.signature(pika.BlockingConnection).parameters
 
 
-@pytest.mark.parametrize(("size", "is_read"), [(PROPERTIES_BYTES_MAX - 100, True), (PROPERTIES_BYTES_MAX, False)])
-def test_oversized_properties_are_skipped(size, is_read):
-    frame = pika.frame.Header(CHANNEL, 4, pika.BasicProperties(headers={"a": "x" * size})).marshal()
-    assert bool(read(frame).headers) == is_read
+IN_MILLISECONDS = b"T" + struct.pack(">Q", 1_800_000_000_000)
+NAN = b"d" + struct.pack(">d", float("nan"))
 
 
-@pytest.mark.parametrize("value", [b"d" + struct.pack(">d", float("nan")), b"?", nested(2000)], ids=len)
-def test_a_message_with_an_unreadable_header_arrives_without_properties(value):
-    """pika 1.5 itself would reject a deeply nested one, and so lose it."""
-    assert isinstance(read(header_frame_with(value)), UnreadProperties)
+def among_others(value):
+    """Return the header frame of a message with properties and headers on both sides of this encoded value."""
+    table = b"\x01at\x01" + b"\x03odd" + value + b"\x01zt\x00"
+    raw = struct.pack(">H4pI", 0xA080, b"a/b", len(table)) + table + b"\x017"
+    return pika.frame.Header(CHANNEL, 4, Mock(INDEX=60, encode=lambda: [raw])).marshal()
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        IN_MILLISECONDS,
+        b"T" + b"\xff" * 8,
+        b"A\0\0\0\x0a" + IN_MILLISECONDS + b"V",
+        nested(32),
+        nested(33),
+        nested(2000),
+    ],
+    ids=["milliseconds", "largest", "in an array", "32 deep", "33 deep", "2000 deep"],
+)
+def test_an_undecodable_header_is_published_again_as_it_came(value):
+    """pika 1.5 itself would reject a deeply nested one, and turn such a timestamp into an integer."""
+    properties = read(among_others(value))
+    assert (properties.content_type, properties.message_id) == ("a/b", "7")
+    assert (properties.headers["a"], properties.headers["z"]) == (True, False)
+    assert written(identified(properties)) == among_others(value)
+
+
+def test_nan_is_kept_as_a_byte_array():
+    """A broker would close the connection that sent it as a float."""
+    properties = read(among_others(NAN))
+    assert properties.headers == {"a": True, "odd": NAN, "z": False}
+    assert written(properties) == among_others(b"x\0\0\0\x09" + NAN)
+
+
+def test_a_header_of_megabytes_is_read():
+    properties = pika.BasicProperties(message_id="7", headers={"a": "x" * 2**21, "b": 1})
+    assert vars(read(pika.frame.Header(CHANNEL, 4, properties).marshal())) == vars(properties)
+
+
+@pytest.mark.parametrize("value", [b"?", b"A\0\0\0\x64" + b"V" * 100], ids=["unknown type", "too many values"])
+def test_headers_that_cannot_be_taken_apart_are_kept_in_one_piece(value, monkeypatch):
+    monkeypatch.setattr("rmqcluster.client.headers.VALUES_MAX", 100)
+    properties = read(among_others(value))
+    assert (properties.content_type, properties.message_id) == ("a/b", "7")
+    assert properties.headers == {"x-rmqcluster-headers": b"\x01at\x01\x03odd" + value + b"\x01zt\x00"}
+
+
+def test_a_message_id_that_is_not_text_is_published_as_it_is():
+    assert read(written(identified(pika.BasicProperties(message_id=b"\xff\x07")))).message_id == b"\xff\x07"
 
 
 def test_frames_may_arrive_in_pieces_of_any_size():

@@ -11,6 +11,7 @@ import pytest
 
 from rmqcluster.base.timed_http import login
 from rmqcluster.client import Backoff, Consumer, DeadLetters, Returned, declare_queue
+from rmqcluster.client.headers import WithOwnHeaders
 from rmqcluster.client.topology import messages_in
 from tests.integration.retries_rig import Handler, publish, remove, running
 from tests.support.clusters.cluster import HOST
@@ -95,16 +96,16 @@ def test_more_than_a_batch_of_letters_keeps_its_order(servers, queue, set_policy
 
 
 @pytest.mark.slow
-def test_a_letter_with_unreadable_properties_is_listed_and_left_as_it_is(formed, servers, queue, caplog):
+def test_a_letter_with_an_undecodable_header_is_listed_and_copied(formed, servers, queue, caplog):
     dead, nested = DeadLetters(queue, servers), {}
     for _ in range(600):
         nested = {"a": nested}
     declare_queue(dead.name, servers)
     with formed.channel(1) as channel, deep_recursion():
-        channel.basic_publish(dead.name, "", b"deep", pika.BasicProperties(headers=nested))
+        channel.basic_publish(dead.name, "", b"deep", WithOwnHeaders(pika.BasicProperties(headers=nested)))
     bodies = publish(servers, dead.name, 60)
     assert sorted(letter.body for letter in dead.list()) == sorted([b"deep", *bodies])
-    assert f"{dead.name}: letters cannot be written back" in caplog.text
+    assert "letters cannot be written back" not in caplog.text
     assert dead.count() == 61
 
 
