@@ -26,8 +26,8 @@ import pika
 
 from rmqcluster.client.async_bridge import AsyncClient, LoopWaker, in_thread
 from rmqcluster.client.backoff import Backoff
-from rmqcluster.client.consumer import CLOSE_SECONDS, POLL_SECONDS, WINDOW, Arrived, Consumer
-from rmqcluster.client.delivery import Delivery, key_of
+from rmqcluster.client.consumer import CLOSE_SECONDS, POLL_SECONDS, Arrived, Consumer
+from rmqcluster.client.delivery import Delivery
 from rmqcluster.client.errors import Closed, DeliveryLost
 from rmqcluster.client.servers import Servers
 
@@ -54,14 +54,12 @@ class _LoopConsumer(Consumer):
 
         Requeueing it at the broker would make it lose its place.
         """
-        key = key_of(delivery)
         with self._settled:
             if not self._holds(delivery):
                 return False
-            del self._in_work[key]
-            deliveries = [replace(delivery, redelivered=True), *self._repeats.pop(key, [])]
+            self._end_work(delivery)
+            deliveries = [replace(delivery, redelivered=True), *self._repeats.pop(delivery._key, [])]
             self._put_back.extendleft(reversed(deliveries))
-            self._settled.notify_all()
         self._hand_on(True)
         return True
 
@@ -102,7 +100,7 @@ class AsyncDelivery:
 
         If the call is cancelled, the move continues in the background. If it then fails, the message is requeued.
         """
-        if self._is_put_back:  # The core would regard the message as settled, and discard it without making a copy.
+        if self._is_put_back:
             raise DeliveryLost(f"its handler was cancelled; it comes again from {self.queue}")
         moving = self._moving = in_thread("dead letter", partial(self._delivery.dead_letter, reason))
         try:
@@ -133,7 +131,7 @@ class AsyncConsumer(AsyncClient[_LoopConsumer]):
         servers: Servers | None = None,
         *,
         prefetch: int = 100,
-        window: int = WINDOW,
+        window: int = 0,
         name: str = "consumer",
     ) -> None:
         """Store the arguments, which are those of `Consumer`. It connects only in `async with` or `open`."""
@@ -286,5 +284,4 @@ async def _handle(function: Callable[[AsyncDelivery], object], async_delivery: A
         await asyncio.wrap_future(in_thread("failure", partial(core._failed, delivery, error, backoff)))
     else:
         if core._holds(delivery):
-            with suppress(DeliveryLost):
-                delivery.ack()
+            delivery.ack()

@@ -173,8 +173,9 @@ class Bus:
     def publish(self, topic: str, value: Any = None) -> int:
         """Send `value` to all other instances, and return how many of them are currently known.
 
-        Delivery is not guaranteed. The value is sent as JSON. Raises TypeError or ValueError if JSON cannot represent
-        it or the message exceeds 64 KiB, and `Full` if 10,000 messages are already waiting for a server.
+        Delivery is not guaranteed. The value is sent as JSON, so a tuple arrives as a list. Raises TypeError or
+        ValueError if JSON cannot represent it, a key is not text or the message exceeds 64 KiB, and `Full` if 10,000
+        messages are already waiting for a server.
         """
         self._post.send(PUBLISH, {"topic": topic, "value": value})
         return len(self._post.peers)
@@ -208,7 +209,7 @@ class Bus:
 
         `to` is a peer, or a capability that the peer must have. Raises `NotHandedOver` if no such peer has an inbox or
         the message was passed on too often, and the errors of a publish. You must then settle the message yourself.
-        If the final `Delivery.ack` raises `DeliveryLost`, the peer has the message, and it is also delivered again.
+        If the acknowledgement is lost with its connection, the peer has the message, and it is also delivered again.
         """
         self._post.connection.check_process()
         if isinstance(to, Peer) and to.account not in ("", self._hand_over.account):
@@ -228,12 +229,12 @@ class Bus:
         same_account = [peer for peer in self._post.peers if peer.account == self._hand_over.account]
         return [peer for peer in same_account if capability in peer.capabilities]
 
-    def inbox(self) -> Consumer:
+    def inbox(self, *, window: int = 0) -> Consumer:
         """Return a consumer of the messages that peers hand over to this instance, even while it is down.
 
-        Peers can hand messages over only after the first call has created the inbox.
+        Peers can hand messages over only after the first call has created the inbox. `window` is as in `Consumer`.
         """
-        return self._hand_over.inbox()
+        return self._hand_over.inbox(window)
 
     # ---- Invalidation of cached values ----
 

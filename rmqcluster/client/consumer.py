@@ -1,8 +1,11 @@
-"""`Consumer`: reads queues through every failure that the cluster survives, drops duplicates, and retries handlers.
+"""`Consumer`: reads queues through every failure that the cluster survives, and retries failed handlers.
 
 The connection's thread puts each delivery into `_arrived`, from which the application's threads take it. A message is
 *in work* from when it is handed out until it is *settled*, which means acknowledged, rejected or dead-lettered. Any
 thread may settle a message: it queues the settlement, and the connection's thread sends that to the broker.
+
+No message is dropped unless the application asks for it. Nothing proves that a message is only a publisher's repeat: a
+copy that a handler or a restore has made on purpose carries the same id, headers and body.
 """
 
 import inspect
@@ -28,7 +31,7 @@ from pika.exceptions import ChannelClosedByBroker
 from rmqcluster.client.backoff import Backoff, Failures
 from rmqcluster.client.connection import ACCESS_REFUSED, Connection, forget_subscriptions
 from rmqcluster.client.dead_letters import SUFFIX, DeadLetter, DeadLetterWriter
-from rmqcluster.client.delivery import ACK, GIVE_UP, MOVED, REQUEUE, key_of, returns_of
+from rmqcluster.client.delivery import ACK, GIVE_UP, MOVED, REQUEUE, returns_of
 from rmqcluster.client.delivery import HOPS_HEADER as HOPS_HEADER
 from rmqcluster.client.delivery import Delivery as Delivery
 from rmqcluster.client.errors import Closed, DeliveryLost, Refused
@@ -39,10 +42,10 @@ log = logging.getLogger("rmqcluster.client")
 
 CLOSE_SECONDS = 30.0
 POLL_SECONDS = 0.1
-WINDOW = 10_000  # how many acknowledged ids are remembered by default, to recognise duplicates
 RETURNS_WARNED = 2  # Warn of a message that was requeued this often. Once is normal: every restart causes it.
 # The queues that rmqcluster declares for tasks. They have a delivery limit and a dead-letter exchange.
 TASK_QUEUE = re.compile(r"tasks\.((high|low)_priority|normal|(medium|large)\.(high|normal|low))")
+CANNOT_AWAIT = "Consumer.run cannot await an async def function; use AsyncConsumer.run"
 SETTLED = object()  # a sentinel for a delivery tag that is no longer among the unsettled ones
 # What a thread that waits in `get` can receive. True only wakes it to look again, and None means that the
 # consumer is closed.
@@ -65,7 +68,7 @@ class Consumer:
         servers: Servers | None = None,
         *,
         prefetch: int = 100,
-        window: int = WINDOW,
+        window: int = 0,
         name: str = "consumer",
     ) -> None:
         """Start connecting and subscribing in the background.
@@ -73,8 +76,8 @@ class Consumer:
         - `queue_name` is the name of a queue, or a sequence of names.
         - `servers` defaults to `configured()`.
         - `prefetch` is how many unacknowledged messages of each queue the consumer may hold.
-        - `window` is how many ids of acknowledged messages it remembers. A duplicate of one of those is not handed out.
-          Duplicates of a message without an id cannot be recognised.
+        - `window` turns on de-duplication. The consumer remembers the ids of this many acknowledged messages, and drops
+          every message that has one of them, whatever its body. That includes restored and republished messages.
         - `name` is the connection's name, in logs and on the broker.
         """
         self._queues = (queue_name,) if isinstance(queue_name, str) else tuple(queue_name)
@@ -83,14 +86,14 @@ class Consumer:
         self._window = window
         self._arrived: queue.SimpleQueue[Arrived] = queue.SimpleQueue()
         self._put_back: deque[Delivery] = deque()  # taken from `_arrived` but not used; these are handed out first
-        self._settled = Condition()  # guards the five attributes below
+        self._settled = Condition()  # guards the six attributes below
         self._failures = Failures()
         # the failed messages that are still in work, and when each is retried
         self._delayed: dict[Delivery, float] = {}
         self._done: OrderedDict[str, None] = OrderedDict()  # the keys of acknowledged messages, the newest last
-        self._in_work: dict[str, Delivery] = {}  # handed out and not yet settled, by `key_of`
-        # Duplicates of messages in work. They are handed out only if the original is not acknowledged.
-        self._repeats: dict[str, list[Delivery]] = {}
+        self._in_work: dict[Delivery, int] = {}  # handed out and not yet settled, and how often each has failed
+        self._latest: dict[str, Delivery] = {}  # of those, the last that was handed out with each `Delivery._key`
+        self._repeats: dict[str, list[Delivery]] = {}  # held back until the latest with their key is settled
         self._settlements: deque[tuple[Delivery, str]] = deque()  # waiting for `serve` to send them
         self._channel: Channel | None = None
         self._unsettled: dict[int, None] = {}  # this channel's unsettled delivery tags, as an ordered set
@@ -141,7 +144,7 @@ class Consumer:
         """
         # Nothing would await it, so its messages would be acknowledged without being handled.
         if inspect.iscoroutinefunction(function):
-            raise TypeError("Consumer.run cannot await an async def function; use AsyncConsumer.run")
+            raise TypeError(CANNOT_AWAIT)
         with ThreadPoolExecutor(threads, self._queue_name) as pool:
             workers = [pool.submit(self._work, function, backoff or self._backoff) for _ in range(threads)]
         for worker in workers:
@@ -213,19 +216,23 @@ class Consumer:
     def _should_hand_out(self, delivery: Delivery) -> bool:
         """Tell whether to hand out a delivery, and if so, record that it is in work.
 
-        A delivery whose channel has ended is dropped, because the broker delivers it again. A duplicate of a message in
-        work is held back, and a duplicate of an acknowledged message is acknowledged.
+        A delivery whose channel has ended is dropped, because the broker delivers it again. That redelivery is held
+        back while the message is still in work, so that two handlers do not have it at once. With a `window`, every
+        duplicate of a message in work is held back, and a duplicate of an acknowledged one is acknowledged.
         """
-        key = key_of(delivery)
+        key = delivery._key
         with self._settled:
             if delivery._channel is not self._channel:
                 return False
-            if key in self._in_work:
+            original = self._latest.get(key)
+            if original is not None and (self._window > 0 or original._channel is not delivery._channel):
                 self._repeats.setdefault(key, []).append(delivery)
                 return False
             if key not in self._done:
-                self._in_work[key] = delivery
+                self._in_work[delivery] = delivery._retries
+                self._latest[key] = delivery
                 return True
+        log.info("%s: message %s is dropped, as its id was acknowledged before", delivery.queue, delivery.message_id)
         self._settlements.append((delivery, ACK))
         self._connection.wake()
         return False
@@ -233,18 +240,27 @@ class Consumer:
     def _work(self, function: Callable[[Delivery], object], backoff: Backoff) -> None:
         """Run one thread of `run`: handle messages until the consumer is closed."""
         for delivery in self:
-            with suppress(DeliveryLost):
-                try:
-                    function(delivery)
-                except Exception as error:
-                    self._failed(delivery, error, backoff)
-                else:
-                    if self._holds(delivery):
-                        self._settle(delivery, ACK)
+            try:
+                if inspect.iscoroutine(result := function(delivery)):  # as from a lambda around an async def function
+                    result.close()
+                    raise TypeError(CANNOT_AWAIT)
+            except Exception as error:
+                self._failed(delivery, error, backoff)
+            else:
+                if self._holds(delivery):
+                    self._settle(delivery, ACK)
 
     def _holds(self, delivery: Delivery) -> bool:
         """Tell whether this very delivery is still in work."""
-        return self._in_work.get(key_of(delivery)) is delivery
+        return delivery in self._in_work
+
+    def _end_work(self, delivery: Delivery) -> None:
+        """Take a delivery out of work, if it is in work. The caller holds `_settled`."""
+        self._in_work.pop(delivery, None)
+        self._delayed.pop(delivery, None)
+        if self._latest.get(delivery._key) is delivery:
+            del self._latest[delivery._key]
+        self._settled.notify_all()
 
     def _leave_to_close(self, delivery: Delivery) -> None:
         """Take a delivery out of work without settling it, so that closing the channel requeues it.
@@ -252,8 +268,7 @@ class Consumer:
         If it were rejected, it could be delivered here again before the close, and would be requeued twice.
         """
         with self._settled:
-            del self._in_work[key_of(delivery)]
-            self._settled.notify_all()
+            self._end_work(delivery)
 
     def _failed(self, delivery: Delivery, error: BaseException, backoff: Backoff) -> None:
         """Handle a handler's exception: schedule a retry of the message, or dead-letter it if no retry is left.
@@ -265,7 +280,7 @@ class Consumer:
         if not self._holds(delivery):
             log.error("%s: the handler failed after it had settled its message", delivery.queue, exc_info=error)
             return
-        identity = (delivery.queue, delivery.message_id or hash(delivery.body))
+        identity = (delivery.queue, delivery.message_id, hash(delivery.body))
         with self._settled:
             failures = max(self._failures.add(identity, _attempts_max(delivery)), delivery._retries + 1)
         summary = f"{delivery.queue}: attempt {failures} at message {delivery.message_id or 'without an id'} failed"
@@ -286,17 +301,20 @@ class Consumer:
         log.error("%s; retrying in %g s", summary, backoff.delay(failures), exc_info=error)
         with self._settled:
             if self._holds(delivery):
+                self._in_work[delivery] = failures
                 self._delayed[delivery] = time.monotonic() + backoff.delay(failures)
             self._settled.notify_all()
 
     def _dead_letter(self, delivery: Delivery, reason: str) -> None:
         """Write a copy of the message to its dead-letter queue, and then settle the original.
 
-        No copy is written if the delivery is no longer in work, or if its channel has ended.
+        Nothing happens to a delivery that is no longer in work. Raises `DeliveryLost` if its channel has ended.
         """
         self._connection.check_process()
         dead_letter_queue, settlement = self._dead_letter_route(delivery.queue)
-        if delivery._channel is self._channel and self._holds(delivery):
+        if delivery._channel is self._channel:
+            if not self._holds(delivery):
+                return
             letter = DeadLetter(delivery.body, delivery.properties, delivery.queue, delivery.routing_key, reason)
             self._dead_letters.write(dead_letter_queue, letter)
         self._settle(delivery, settlement)
@@ -311,30 +329,27 @@ class Consumer:
     def _settle(self, delivery: Delivery, settlement: str) -> None:
         """Take a delivery out of work, and queue its settlement for the connection's thread.
 
-        Raises `DeliveryLost` if its channel has ended. An ack whose id can be remembered does not raise, because the
-        redelivery will be recognised as a duplicate and acknowledged.
+        Raises `DeliveryLost` if its channel has ended, except for an ack. Any ack can be lost unnoticed, so the
+        application has to expect the redelivery anyway.
         """
         self._connection.check_process()
-        key = key_of(delivery)
+        key = delivery._key
         is_lost = delivery._channel is not self._channel
         is_remembered = settlement == ACK and delivery.message_id is not None and self._window > 0
         with self._settled:
             if not is_lost:
                 self._settlements.append((delivery, settlement))
-            if self._in_work.get(key) is delivery:
-                del self._in_work[key]
-                self._delayed.pop(delivery, None)
+            self._end_work(delivery)
             repeats = self._repeats.pop(key, [])
             if is_remembered:
                 self._done[key] = None
                 if len(self._done) > self._window:
                     self._done.popitem(last=False)
-            self._settled.notify_all()
         for repeat in repeats:
-            self._hand_on(repeat)  # The thread that takes it checks again whether the original was acknowledged.
+            self._hand_on(repeat)  # The thread that takes it decides again whether to hand it out.
         if not is_lost:
             self._connection.wake()
-        elif not is_remembered:
+        elif settlement != ACK:
             raise DeliveryLost(f"the connection that brought it from {self._queue_name} has ended; it comes again")
 
     # ---- Everything below runs on the connection's thread. ----
@@ -388,8 +403,9 @@ class Consumer:
                     with suppress(DeliveryLost):
                         self._settle(delivery, REQUEUE)
                 else:
-                    del self._delayed[delivery], self._in_work[key_of(delivery)]
-                    self._hand_on(replace(delivery, redelivered=True, _retries=delivery._retries + 1))
+                    retry = replace(delivery, redelivered=True, _retries=self._in_work[delivery])
+                    self._end_work(delivery)
+                    self._hand_on(retry)
 
     def serve(self) -> None:
         """Send the queued acknowledgements and rejections to the broker.
@@ -464,9 +480,10 @@ class Consumer:
 def _attempts_max(delivery: Delivery) -> float:
     """Return the highest number of recorded failures that can belong to this message.
 
-    The record may include other messages' failures: an id may be published again, and messages without an id share one
-    record if their bodies are equal.
+    The record may include other messages' failures, because those with equal ids and bodies share one.
     """
+    if delivery._retries:
+        return delivery._retries + 1
     if delivery.redelivered and delivery.message_id is not None:
         return math.inf
-    return (returns_of(delivery) or int(delivery.redelivered)) + delivery._retries + 1
+    return (returns_of(delivery) or int(delivery.redelivered)) + 1

@@ -46,7 +46,11 @@ class Delivery:
     _subscription: str = field(repr=False)  # AMQP's consumer tag
     _channel: Channel = field(repr=False)
     _consumer: _Settler = field(repr=False)
-    _retries: int = field(default=0, repr=False)  # retries inside this consumer, without a requeue
+    _retries: int = field(default=0, repr=False)  # for a retry inside this consumer, the failures so far
+    _key: str = field(init=False, repr=False)  # see `_key_of`; it is stored because a handler may edit `properties`
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "_key", _key_of(self))
 
     @property
     def message_id(self) -> str | None:
@@ -57,9 +61,7 @@ class Delivery:
     def ack(self) -> None:
         """Acknowledge the message, so that it is not handed out again.
 
-        If its connection has ended, the broker delivers it again. This consumer then recognises it by its id and drops
-        it, but another consumer may get it instead. Raises `DeliveryLost` if it could not be recognised, because it has
-        no id or the consumer's `window` is 0.
+        The acknowledgement can be lost with its connection, which raises no exception. The message then comes again.
         """
         self._consumer._settle(self, ACK)
 
@@ -89,8 +91,8 @@ def returns_of(delivery: Delivery) -> int | None:
     return count if isinstance(count, int) and count >= 0 else None
 
 
-def key_of(delivery: Delivery) -> str:
-    """Return the key by which a consumer recognises duplicates of this message.
+def _key_of(delivery: Delivery) -> str:
+    """Return the key that this message shares with its duplicates, and with other messages that have its id.
 
     A message without an id gets a key that matches no other delivery. The key includes the number of hand-overs, so a
     message that was handed over and back again is not taken for a duplicate.

@@ -32,7 +32,7 @@ class Unknown(NotConfirmed):
     """The message may or may not be in its queue.
 
     The broker did not answer before the deadline or before `close`, or it failed repeatedly while handling the message.
-    Publish it again with the same `message_id`, so that consumers can recognise a duplicate.
+    Publish it again with the same `message_id`, by which a handler or a consumer's `window` can recognise a duplicate.
     """
 
 
@@ -67,7 +67,7 @@ class Refused(BrokerUnavailable):
 
 
 class DeliveryLost(RmqclusterError):
-    """A delivery could not be settled, usually because its connection has ended. It will be delivered again."""
+    """A delivery could not be rejected or dead-lettered, usually because its connection has ended. It comes again."""
 
 
 class KeyStopped(RmqclusterError):

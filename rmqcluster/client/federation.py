@@ -102,8 +102,8 @@ class Federation:
         """Publish a message to one of the servers, and return a future as `Publisher.publish` does.
 
         The servers are tried one after another, until one takes the message. If it was sent to a server that then did
-        not answer, that server may have it, so all further tries go there. Its consumer can then recognise a duplicate
-        by the id.
+        not answer, that server may have it, so all further tries go there. A consumer with a `window` can then
+        drop the duplicate.
         """
         ends_at = time.monotonic() + timeout
         content = body.encode() if isinstance(body, str) else body
@@ -167,12 +167,13 @@ class Federation:
         self._room.release()
         settle(message.outcome, outcome if isinstance(outcome, Receipt) else message.doubt or outcome)
 
-    def consume(self, queue_name: str, *, prefetch: int = 100) -> "FederatedConsumer":
+    def consume(self, queue_name: str, *, prefetch: int = 100, window: int = 0) -> "FederatedConsumer":
         """Return a consumer that reads the queue of this name on every server.
 
-        Like a `Consumer`, it has `get` and `close`, and works with `for` and `with`. `prefetch` applies to each server.
+        Like a `Consumer`, it has `get` and `close`, and works with `for` and `with`. `prefetch` and `window` apply
+        to each server.
         """
-        return FederatedConsumer(queue_name, self._servers, prefetch, self._name)
+        return FederatedConsumer(queue_name, self._servers, prefetch, window, self._name)
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Stop accepting messages, wait up to `timeout` seconds for the pending publishes, and disconnect.
@@ -233,14 +234,14 @@ class FederatedConsumer:
     server that it came from. If that server is lost in the meantime, it later delivers the message again.
     """
 
-    def __init__(self, queue_name: str, servers: Servers, prefetch: int, name: str) -> None:
+    def __init__(self, queue_name: str, servers: Servers, prefetch: int, window: int, name: str) -> None:
         self._queue_name = queue_name
         self._closed = False
         self._changed = threading.Condition()  # guards the two attributes below
         self._offers: deque[Delivery] = deque()  # the messages that `get` can return, at most one from each server
         self._refusals: dict[Consumer, Refused] = {}  # for each server that currently refuses, its error
         self._consumers = [
-            Consumer(queue_name, servers.with_servers([server]), prefetch=prefetch, name=name)
+            Consumer(queue_name, servers.with_servers([server]), prefetch=prefetch, window=window, name=name)
             for server in servers.listed
         ]
         for consumer in self._consumers:

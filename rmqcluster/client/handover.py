@@ -39,8 +39,7 @@ class HandOver:
         """Publish a copy of the message to the peer's inbox, wait for its confirm, and acknowledge the original.
 
         Raises `NotHandedOver` if the message was passed on too often, and the errors of a publish. The original is then
-        still unsettled. If the acknowledgement raises `DeliveryLost`, the peer has the copy, and the original is also
-        delivered again.
+        still unsettled.
         """
         headers = dict(delivery.properties.headers or {})
         hops = hops_of(delivery)
@@ -63,7 +62,7 @@ class HandOver:
                 self._publisher = Publisher(self._servers, name=f"hand-over of {self._name}")
             return self._publisher
 
-    def inbox(self) -> Consumer:
+    def inbox(self, window: int = 0) -> Consumer:
         """Declare this instance's inbox, and return a consumer of it.
 
         Raises TimeoutError if no server is reachable, and `Refused` if the login or the declaration is refused.
@@ -76,7 +75,7 @@ class HandOver:
             bind(channel, queue, self._exchange, self._name)
 
         through_any(self._servers, declare, f"{queue} cannot be declared")
-        return Consumer(queue, self._servers, name=f"inbox of {self._name}")
+        return Consumer(queue, self._servers, window=window, name=f"inbox of {self._name}")
 
     def close(self, timeout: float) -> None:
         with self._lock:

@@ -10,7 +10,7 @@ import time
 import uuid
 from collections import Counter
 from collections.abc import Iterable
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -19,7 +19,7 @@ from pika.adapters.blocking_connection import BlockingChannel
 
 from rmqcluster.client.bindings import bind
 from rmqcluster.client.consumer import Consumer
-from rmqcluster.client.errors import DeliveryLost, Nacked, Returned
+from rmqcluster.client.errors import Nacked, Returned
 from rmqcluster.client.publisher import Publisher
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import Servers
@@ -230,8 +230,7 @@ class Ledger:
 
         Raises TimeoutError if nothing has been delivered for `DRAIN_SECONDS`.
         """
-        # With `window=0` the consumer also hands out duplicates of acknowledged messages, so that they are counted.
-        with closing(Consumer(queue, self._servers, window=0, name="ledger")) as consumer:
+        with closing(Consumer(queue, self._servers, name="ledger")) as consumer:
             while True:
                 try:
                     delivery = consumer.get(EMPTY_SECONDS)
@@ -241,8 +240,7 @@ class Ledger:
                     return
                 self._delivered_at = time.monotonic()
                 self.deliveries[delivery.message_id or ""] += 1
-                with suppress(DeliveryLost):  # The message is then delivered again, and counts as a duplicate.
-                    delivery.ack()
+                delivery.ack()
 
 
 def _counted(outcomes: Iterable[PublishOutcome]) -> dict[PublishOutcome, int]:

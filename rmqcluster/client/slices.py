@@ -26,11 +26,12 @@ from rmqcluster.client.bindings import bind
 from rmqcluster.client.bus import Bus
 from rmqcluster.client.consumer import CLOSE_SECONDS, Consumer
 from rmqcluster.client.dead_letters import DeadLetters
-from rmqcluster.client.delivery import MOVED
+from rmqcluster.client.delivery import GIVE_UP, MOVED, Delivery
 from rmqcluster.client.errors import Closed, Full, KeyStopped, Unsent
 from rmqcluster.client.lifecycle import PublishFuture, on_fork, untrack
 from rmqcluster.client.presence import Peer
 from rmqcluster.client.publisher import TIMEOUT_SECONDS, Publisher, Receipt, identified, settle
+from rmqcluster.client.refusals import as_text
 from rmqcluster.client.servers import BusSettings, Servers, configured, configured_bus
 from rmqcluster.client.topology import messages_in, suppress_missing, through_any
 from rmqcluster.errors import ConfigurationError
@@ -225,7 +226,8 @@ class Slices:
                 expired_tails = [removed for line in self._lines.values() if (removed := _cut_late(line, now))]
                 self._stopped.update(messages[0].key for messages in expired_tails)
             for first, *behind in expired_tails:
-                self._end(first, Unsent(first.properties.message_id, "others with its key were not confirmed in time"))
+                message_id = as_text(first.properties.message_id)
+                self._end(first, Unsent(message_id, "others with its key were not confirmed in time"))
                 for message in behind:
                     self._end(message, KeyStopped(f"an earlier message with the key {first.key!r} was not confirmed"))
 
@@ -244,13 +246,13 @@ class Slices:
         """
         return DeadLetters(self.queues, self._servers, name=self.dead)
 
-    def consume(self, runner: str | None = None) -> "Runner":
+    def consume(self, runner: str | None = None, *, window: int = 0) -> "Runner":
         """Join as a runner, and return a `Consumer` that receives this runner's share of the slices.
 
         `runner` is its name, which should stay the same across restarts. The default is the host name. Unless it is
-        given a `backoff`, this consumer's `run` retries a failing message for ever.
+        given a `backoff`, this consumer's `run` retries a failing message for ever. `window` is as in `Consumer`.
         """
-        return Runner(self, self._servers, self._bus, runner)
+        return Runner(self, self._servers, self._bus, runner, window)
 
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Stop accepting messages, and wait up to `timeout` seconds for those that are unconfirmed or not yet sent.
@@ -338,20 +340,27 @@ class Runner(Consumer):
     runner, it lets that runner go first.
 
     By default `run` retries a failing message for ever, because giving it up would let later messages of its key
-    overtake it.
+    overtake it. `reject` without `requeue` acts as `dead_letter` does.
     """
 
     _backoff = Backoff(retries=None)
 
-    def __init__(self, slices: Slices, servers: Servers, settings: BusSettings, name: str | None) -> None:
+    def __init__(self, slices: Slices, servers: Servers, settings: BusSettings, name: str | None, window: int) -> None:
         self._slices_name = slices.name
         self._dead = slices.dead
         self._bus = Bus(name, settings, capabilities=(capability(slices.name),))
-        super().__init__(slices.queues, servers, prefetch=1, name=f"runner {self._bus.me.name}")
+        super().__init__(slices.queues, servers, prefetch=1, window=window, name=f"runner {self._bus.me.name}")
 
     def _dead_letter_route(self, queue_name: str) -> tuple[str, str]:
         """Return the shared dead-letter queue. The original is acknowledged, as a reject would send it there twice."""
         return self._dead, MOVED
+
+    def _settle(self, delivery: Delivery, settlement: str) -> None:
+        """Settle a message. A rejected one is dead-lettered here, because the broker would await no confirm for it."""
+        if settlement == GIVE_UP:
+            self._dead_letter(delivery, "rejected")
+        else:
+            super()._settle(delivery, settlement)
 
     def _steps_back(self, queue_name: str) -> bool:
         """Tell whether this slice belongs to another runner. While the bus is disconnected, keep every slice."""

@@ -229,7 +229,7 @@ def test_a_publisher_may_be_closed_twice(servers: Servers) -> None:
 
 @pytest.mark.ci
 def test_a_message_that_waits_behind_its_key_keeps_its_own_id(servers: Servers) -> None:
-    """Also if the caller uses the properties again: messages that share an id would be dropped as repeats."""
+    """Also if the caller uses the properties again."""
     properties = pika.BasicProperties(message_id="second")
     with closing(Slices("orders", 2, servers)) as slices:
         slices.publish("key", b"x", timeout=2)

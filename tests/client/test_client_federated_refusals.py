@@ -39,7 +39,7 @@ def test_a_refusal_ends_without_a_message(monkeypatch):
             consumer.get(0.01)
         return raised.type
 
-    with federation.FederatedConsumer("orders", servers, 1, "test") as consumer:
+    with federation.FederatedConsumer("orders", servers, 1, 0, "test") as consumer:
         wait_until(lambda: error_of_get() is Refused, 10, "all servers refuse")
         monkeypatch.setattr(EmptyQueueConsumer, "is_refused", False)
         wait_until(lambda: error_of_get() is TimeoutError, 10, "the refusal has ended")

@@ -3,56 +3,21 @@
 import logging
 import math
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pika
 import pytest
 
 from rmqcluster.broker.definitions.task_topology import topology
-from rmqcluster.client import Backoff, Consumer, Refused, Server, Servers, Slices
+from rmqcluster.client import Backoff, Consumer, Refused, Slices
 from rmqcluster.errors import ConfigurationError
+from tests.client.consumer_rig import SERVERS, Rig, disconnect
 from tests.support.common import PATIENCE_SECONDS
-
-SERVERS = Servers([Server("127.0.0.1", 1)])
-
-
-class Rig:
-    """Plays the connection's thread and the broker."""
-
-    def __init__(self, consumer):
-        self.consumer, self.tag, self.write = consumer, 0, consumer._dead_letters.write
-        self.connect()
-
-    def connect(self):
-        self.channel = Mock()
-        self.consumer.opened(self.channel)
-
-    def deliver(self, returns=0, message_id="1", queue="q"):
-        self.tag += 1
-        method = SimpleNamespace(
-            delivery_tag=self.tag, consumer_tag="c", exchange="", routing_key="", redelivered=returns != 0
-        )
-        properties = pika.BasicProperties(message_id=message_id, headers={"x-delivery-count": returns})
-        self.consumer._on_message(queue, self.channel, method, properties, b"x")
-
-    def fail(self, backoff=None):
-        self.consumer._failed(self.consumer.get(0), OSError("down"), backoff or self.consumer._backoff)
-
-    def end_delays(self):
-        self.consumer._delayed = dict.fromkeys(self.consumer._delayed, 0)
-        self.consumer.tick()
-        self.consumer.serve()
-
-    def requeues(self):
-        return [call.kwargs["requeue"] for call in self.channel.basic_reject.call_args_list]
 
 
 @pytest.fixture
 def rig(monkeypatch):
-    connection = Mock(is_inherited=False)
-    monkeypatch.setattr("rmqcluster.client.consumer.Connection", Mock(return_value=connection))
-    monkeypatch.setattr("rmqcluster.client.consumer.DeadLetterWriter", Mock())
+    disconnect(monkeypatch)
     return Rig(Consumer("q", SERVERS))
 
 
@@ -115,6 +80,7 @@ def test_a_worker_without_dead_letters_leaves_a_shipped_queue_to_its_limit(rig):
 
 
 def test_a_huge_header_is_not_remembered(rig):
+    rig = Rig(Consumer("q", SERVERS, window=1))
     properties = pika.BasicProperties(message_id="2", headers={"x-rmqcluster-hops": "x" * 100_000})
     rig.consumer._on_message("q", rig.channel, Mock(redelivered=False), properties, b"")
     rig.consumer.get(0).ack()
@@ -167,12 +133,10 @@ def test_close_neither_waits_for_a_retry_nor_settles_it(rig):
     assert (rig.requeues(), rig.channel.basic_ack.call_count) == ([], 0)
 
 
-def test_a_runner_never_lets_go_of_a_failing_message(rig, monkeypatch, caplog):
+def test_a_runner_never_lets_go_of_a_failing_message(rig, caplog):
     """It is neither acknowledged, returned nor dead-lettered until its handler succeeds."""
     caplog.set_level(logging.CRITICAL, "rmqcluster.client")
-    monkeypatch.setattr("rmqcluster.client.slices.Bus", Mock())
     runner = Slices("orders", 1, SERVERS).consume("a")
-    runner._steps_back = lambda _: False
     rig, failures = Rig(runner), 1100  # more doublings of the delay than a float can take
     handler = Mock(side_effect=[OSError("down")] * failures + [None])
     rig.deliver(queue=runner._queue_name)

@@ -52,7 +52,10 @@ def test_nothing_is_lost_while_receives_time_out_and_members_are_killed(formed: 
                 await asyncio.sleep(0.005)
 
     async def main():
-        async with AsyncPublisher(servers, in_flight=20) as publisher, AsyncConsumer(QUEUE, servers) as consumer:
+        async with (
+            AsyncPublisher(servers, in_flight=20) as publisher,
+            AsyncConsumer(QUEUE, servers, window=10_000) as consumer,
+        ):
             reader = asyncio.create_task(read(consumer))
             for client in (publisher, consumer):
                 await asyncio.to_thread(formed.heal)

@@ -36,8 +36,9 @@ def queue(formed: Cluster) -> Iterator[None]:
 
 
 @pytest.mark.slow
-def test_nothing_is_lost_while_each_member_is_killed(formed: Cluster) -> None:
-    """Each publish is confirmed, and each message handed out; none comes again after it was acknowledged."""
+@pytest.mark.parametrize("window", [0, 10_000])
+def test_nothing_is_lost_while_each_member_is_killed(formed: Cluster, window: int) -> None:
+    """Each publish is confirmed, and each message handed out; with a window, only once."""
     seen: Counter[str | None] = Counter()
 
     def read(consumer: Consumer) -> None:
@@ -46,7 +47,7 @@ def test_nothing_is_lost_while_each_member_is_killed(formed: Cluster) -> None:
             delivery.ack()
 
     futures: list[Future[Receipt]] = []
-    with Consumer(QUEUE, formed.servers()) as consumer:
+    with Consumer(QUEUE, formed.servers(), window=window) as consumer:
         reader = Thread(target=read, args=(consumer,))
         reader.start()
         with Publisher(formed.servers(), in_flight=50) as publisher:
@@ -61,7 +62,8 @@ def test_nothing_is_lost_while_each_member_is_killed(formed: Cluster) -> None:
         wait_until(lambda: set(seen) == confirmed, PATIENCE_SECONDS, "every message is handed out")
     reader.join(PATIENCE_SECONDS)
     assert len(confirmed) == 2 * BETWEEN_KILLS * len(formed.numbers)
-    assert set(seen.values()) == {1}
+    print(f"{seen.total() - len(seen)} duplicates among {len(seen)} messages")
+    assert not window or set(seen.values()) == {1}
 
 
 def test_a_member_that_only_hangs_is_given_up(formed: Cluster) -> None:
@@ -160,13 +162,14 @@ def test_a_header_that_cannot_be_decoded_ends_no_connection(formed: Cluster) -> 
         publisher.publish("", QUEUE, b"x", Nested())
         delivery = consumer.get(PATIENCE_SECONDS)
         delivery.ack()
-    assert (delivery.body, delivery.properties.headers, delivery.redelivered) == (b"x", None, False)
+    assert (delivery.body, delivery.redelivered) == (b"x", False)
+    assert delivery.properties.headers.keys() >= {"deep"}
 
 
 @pytest.mark.slow
 def test_work_that_ends_after_its_connection_is_not_done_twice(formed: Cluster) -> None:
-    """The acknowledgement is remembered: the message comes again, and is settled without being handed out."""
-    with Publisher(formed.servers()) as publisher, Consumer(QUEUE, formed.servers()) as consumer:
+    """A window remembers the acknowledgement: the message comes again, and is settled without being handed out."""
+    with Publisher(formed.servers()) as publisher, Consumer(QUEUE, formed.servers(), window=10) as consumer:
         publisher.publish("", QUEUE, b"1").result(PATIENCE_SECONDS)
         first = consumer.get(PATIENCE_SECONDS)
         formed.ctl(1, "close_all_connections", "--vhost", "/fog", "a test")

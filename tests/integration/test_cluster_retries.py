@@ -185,7 +185,7 @@ def test_the_demos_example_loses_nothing_through_kills_and_a_failing_handler(for
     with formed.channel(1) as channel:
         channel.queue_bind(queue, "app1.numbers")
     with ExitStack() as ends:
-        ends.enter_context(running(Consumer(queue, servers), handler))
+        ends.enter_context(running(Consumer(queue, servers, window=1000), handler))
         for program in programs:
             process = subprocess.Popen([sys.executable, "-c", program], env=formed.told(), stdout=subprocess.PIPE)
             processes.append(ends.enter_context(process))

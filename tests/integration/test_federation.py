@@ -12,7 +12,7 @@ from threading import Thread
 
 import pytest
 
-from rmqcluster.client import Delivery, DeliveryLost, Federation, Servers
+from rmqcluster.client import Delivery, Federation, Servers
 from tests.support.clusters.cluster import HOST, Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
@@ -53,15 +53,11 @@ def servers(brokers: list[Cluster]) -> Servers:
 def test_nothing_is_lost_while_any_broker_is_away(brokers: list[Cluster]) -> None:
     """Two of three are killed and return: each job is put somewhere, and done; what comes again has the same id."""
     done: Counter[str | None] = Counter()
-    lost: list[Delivery] = []
 
     def work(jobs: Iterator[Delivery]) -> None:
         for job in jobs:
             done[job.message_id] += 1
-            try:
-                job.ack()
-            except DeliveryLost:
-                lost.append(job)
+            job.ack()
 
     with Federation(servers(brokers)) as federation, federation.consume(QUEUE, prefetch=10) as consumer:
         worker = Thread(target=work, args=(iter(consumer),))

@@ -45,7 +45,7 @@ def declare(cluster: Cluster, queue: str) -> None:
 
 @contextmanager
 def consuming(cluster: Cluster, queue: str, work: Callable[[Delivery], object]) -> Iterator[Consumer]:
-    with Consumer(queue, cluster.servers()) as consumer:
+    with Consumer(queue, cluster.servers(), window=10_000) as consumer:
         Thread(target=consumer.run, args=(work,), daemon=True).start()
         yield consumer
 
