@@ -6,10 +6,8 @@ limits the size of a round.
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 
 from rmqcluster.client.consumer import Delivery
-from rmqcluster.client.errors import DeliveryLost
 from rmqcluster.tasks.model import Task
 from rmqcluster.tasks.protocol.bundles import BUNDLE, unpacked
 from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX, Release, Result, TaskClaim
@@ -29,12 +27,6 @@ def share_of_round(delivery: Delivery) -> float:
     line_end = -1 if delivery.properties.type == BUNDLE else body.find(b"\n", 0, ROUND_JSON_BYTES)
     json_bytes = len(body) if line_end < 0 else line_end
     return max(json_bytes / ROUND_JSON_BYTES, len(body) / ROUND_BYTES)
-
-
-def acknowledge(delivery: Delivery) -> None:
-    """Acknowledge the delivery, unless its channel has been lost."""
-    with suppress(DeliveryLost):  # it will be delivered again, which changes nothing
-        delivery.ack()
 
 
 class Inbox:
@@ -70,7 +62,7 @@ class Inbox:
             if task in unrecorded and (len(self._unsettled) < KEPT_MAX or not unrecorded[task].has_retries):
                 self._unsettled.append((delivery, task))
             else:
-                acknowledge(delivery)
+                delivery.ack()
 
 
 def _parse(delivery: Delivery) -> list[Heard]:

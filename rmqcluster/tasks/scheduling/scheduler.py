@@ -31,7 +31,7 @@ from rmqcluster.tasks.protocol.messages import BarrierMarker, Offer, TaskMessage
 from rmqcluster.tasks.protocol.queues import DEAD, INBOX, OFFERS, routing_key
 from rmqcluster.tasks.scheduling.health import HealthProbe, read_facts
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
-from rmqcluster.tasks.scheduling.inbox import AT_ONCE, Inbox, acknowledge, share_of_round
+from rmqcluster.tasks.scheduling.inbox import AT_ONCE, Inbox, share_of_round
 from rmqcluster.tasks.scheduling.leader import Leader
 from rmqcluster.tasks.scheduling.metrics import served
 from rmqcluster.tasks.scheduling.rounds import AddressClosed, Dispatch, Reply
@@ -184,7 +184,7 @@ class Scheduler:
             inbox.settle(leader.unrecorded)
             for delivery in deliveries:
                 if delivery.queue == DEAD:
-                    acknowledge(delivery)
+                    delivery.ack()
             upkeep.tick(publisher)
             upkeep.note_refusals(leader.refused)
 
@@ -198,7 +198,7 @@ class Scheduler:
         log.error("a bug, with %d messages: %r", len(deliveries), bug, exc_info=bug)
         if len(deliveries) == 1:
             upkeep.keep(deliveries[0])
-            acknowledge(deliveries[0])
+            deliveries[0].ack()
         self._at_once = 1
 
     def _collect(self, leader: Leader) -> tuple[list[Delivery], list[Undelivered], bool]:

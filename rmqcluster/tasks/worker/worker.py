@@ -331,8 +331,7 @@ class Worker:
         """Acknowledge this ticket's offer, if it came from a queue and is still unacknowledged."""
         delivery = self._deliveries.pop(ticket, None)
         if delivery is not None:
-            with suppress(DeliveryLost):  # The broker redelivers it, and it is acknowledged then.
-                delivery.ack()
+            delivery.ack()
 
     def _report(self, now: float) -> WorkerReport:
         """Build the report of what this worker can run and which tasks it holds, without their logs."""
@@ -434,13 +433,10 @@ class Worker:
                 self._stopping.wait(REFUSED_SECONDS)
 
     def _take_offers(self) -> None:
-        """Connect to the tier's queues, and pass offers to the main loop for as long as there is room.
-
-        The consumer does not filter duplicates (`window=0`): a restored database makes new offers under old ids.
-        """
+        """Connect to the tier's queues, and pass offers to the main loop for as long as there is room."""
         queues = queues_of(self._settings.tier)
         servers = self._servers.with_heartbeat(OFFERS_HEARTBEAT_SECONDS)
-        with Consumer(queues, servers, prefetch=PREFETCH, window=0, name="offers") as consumer:
+        with Consumer(queues, servers, prefetch=PREFETCH, name="offers") as consumer:
             while not self._stopping.is_set() and (self._wants_offers.is_set() or self._has_room_soon()):
                 if self._wants_offers.wait(TICK_SECONDS):
                     with suppress(TimeoutError):
@@ -481,8 +477,11 @@ class Worker:
             with suppress(DeliveryLost):
                 delivery.reject(requeue=True)
             return
+        is_copy = offer.ticket in self._deliveries
+        self._settle(offer.ticket)  # Keep the newest copy, since an older one's connection may have ended.
         self._deliveries[offer.ticket] = delivery
-        self._do(self._assignments.offered(offer, time.monotonic()))
+        if not is_copy:
+            self._do(self._assignments.offered(offer, time.monotonic()))
 
 
 def protections(in_place: bool = False) -> str:

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import chdir, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from threading import Thread
 from types import SimpleNamespace
@@ -112,6 +113,22 @@ def test_only_the_scheduler_names_a_function_or_a_secret(rig: Rig, caplog: pytes
     assert [(one.ticket.task, one.output) for one in rig.of(Result)] == [("t4", b"9")]
     assert [one.ticket.task for one in rig.of(TaskClaim)] == ["t4"]
     assert caplog.text.count("RMQCLUSTER_SCHEDULER_USER") == 1
+
+
+def test_every_copy_of_a_queued_offer_is_acknowledged(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One stays unacknowledged until the claim is confirmed, and the task is claimed once."""
+    publish, confirm, acked = rig.publish, Future(), []
+    monkeypatch.setattr(rig, "publish", lambda *message, **options: publish(*message, **options) and confirm)
+    monkeypatch.setattr(rig, "reply", lambda _: None)
+    body = encode(offer(1, function=""))
+    for number in range(3):
+        ack = partial(acked.append, number)
+        rig.queue.put(SimpleNamespace(properties=SimpleNamespace(type="offer"), body=body, ack=ack))
+    wait_until(lambda: len(acked) >= 2 and rig.of(TaskClaim), PATIENCE_SECONDS, "the copies have arrived")
+    assert acked == [0, 1]
+    confirm.set_result(None)
+    wait_until(lambda: acked == [0, 1, 2], PATIENCE_SECONDS, "the last is acknowledged")
+    assert len(rig.of(TaskClaim)) == 1
 
 
 def test_a_refused_result_is_sent_again_without_its_copy(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
