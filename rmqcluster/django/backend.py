@@ -10,13 +10,14 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
+from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 
 from rmqcluster.django import calls, records, sqlite
 from rmqcluster.django.database import client_of
-from rmqcluster.django.framework import backends, base, project_time, signals, update
+from rmqcluster.django.framework import backends, base, exceptions, project_time, signals, update
+from rmqcluster.tasks import transactions
 from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, TaskOptions
-from rmqcluster.tasks.transactions import call_when_submitted, submit_now
 
 # Options of our `@task` that describe a single task, and so cannot be set for a whole backend.
 _PER_TASK_OPTIONS = {"name", "priority", "schedule", "time_zone", "payload", "missed", "overlap"}
@@ -60,6 +61,13 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
             raise ImproperlyConfigured(f"TASKS[{alias!r}]: on_commit is {self._on_commit!r}; give True or False")
         sqlite.let_writers_take_turns()
 
+    def check(self, **_: Any) -> list[Any]:
+        """Return the warnings for Django's system checks."""
+        if transactions.outbox is not None or not self._on_commit:
+            return []
+        problem = f"TASKS[{self.alias!r}] loses a task if a process dies right after the commit."
+        return [checks.Warning(problem, hint=f"To prevent that, {transactions.OUTBOX_ADVICE}.", id="rmqcluster.W001")]
+
     def validate_task(self, task: Any) -> None:
         """Run Django's checks on a task, and register it. Django calls this when the task is declared."""
         super().validate_task(task)
@@ -91,20 +99,31 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
     def _announce(self, result: Any) -> None:
         """Send the `task_enqueued` signal: now, or after the commit if the task is waiting for one.
 
-        It must not be sent before the task exists, because a receiver that read the task's result would submit it
-        early.
+        It must not be sent earlier, because a rollback may still drop the task.
         """
         enqueued = signals.task_enqueued
-        if not call_when_submitted(result.id, partial(enqueued.send_robust, type(self), task_result=result)):
+        if not transactions.call_when_submitted(
+            result.id, partial(enqueued.send_robust, type(self), task_result=result)
+        ):
             enqueued.send(type(self), task_result=result)
 
     def get_result(self, result_id: str) -> Any:
-        """Return the current `TaskResult` of a task. A task that is waiting for a commit is submitted first.
+        """Return the current `TaskResult` of a task. One that waits for a commit, or in the outbox, is READY.
 
         Raises TaskResultDoesNotExist for an unknown id, and DatabaseUnavailable if the task database cannot be reached.
         """
         client = client_of(self.options.get("database"))
-        return records.read(client, submit_now(str(result_id).replace("-", "").lower()))
+        task_id = str(result_id).replace("-", "").lower()
+        if (batch := transactions.held_batch(task_id)) is not None:
+            return records.of_unsent(client, task_id, batch)
+        try:
+            return records.read(client, transactions.submit_now(task_id))
+        except exceptions.TaskResultDoesNotExist:
+            if transactions.outbox is None or not task_id.isalnum():
+                raise
+        if (batch := transactions.outbox.kept_batch(task_id)) is not None:
+            return records.of_unsent(client, task_id, batch)
+        return records.read(client, task_id)  # It may have been forwarded between the two readings.
 
 
 def _priority_level(priority: int) -> str:

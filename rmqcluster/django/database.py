@@ -6,34 +6,49 @@ The *demo* is the local cluster that `rmqcluster --demo up` runs for development
 import os
 from functools import cache
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from django.conf import settings
 
-import rmqcluster.tasks
 from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE
+from rmqcluster.tasks.transactions import Destination
+
+if TYPE_CHECKING:
+    from rmqcluster.django.client import ProjectClient
 
 _NAMING_A_DATABASE = table.DATABASE_URL, table.POSTGRES_HOST, table.POSTGRES_PASSWORD
 
 
-def client_of(option: str | None) -> "rmqcluster.tasks.Tasks":
+def client_of(option: str | None) -> "ProjectClient":
     """Return the task client for the backend's option `database`.
 
     Without that option, use the database that rmqcluster's settings name. If they name none, use the project's demo,
     and without a demo the settings' defaults.
     """
-    return _client(option if option is not None or _is_configured() else _demo_url())
+    return _client(option if option is not None or _is_configured() else _demo_url(), option is None)
+
+
+def own_destination() -> Destination:
+    """Return the task database to which this process forwards the outbox.
+
+    That is the one that rmqcluster's settings name, as they do on a worker, and otherwise the default backend's.
+    """
+    option = getattr(settings, "TASKS", {}).get("default", {}).get("OPTIONS", {}).get("database")
+    return client_of(None if _is_configured() else option).destination()
 
 
 @cache
-def _client(database: str | None) -> "rmqcluster.tasks.Tasks":
+def _client(database: str | None, is_default: bool) -> "ProjectClient":
     """Return this process's single client for a database.
 
     It is cached here because Django makes a backend for each thread. It is created on first use rather than at import,
     which may come before a fork.
     """
-    return rmqcluster.tasks.Tasks(database)
+    from rmqcluster.django.client import ProjectClient  # Only now, since a worker may have no database driver.
+
+    return ProjectClient(database, is_default=is_default)
 
 
 @cache

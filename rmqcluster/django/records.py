@@ -14,6 +14,7 @@ from rmqcluster.tasks.model import State
 
 if TYPE_CHECKING:
     from rmqcluster.tasks import Tasks
+    from rmqcluster.tasks.storage.submit import TaskBatch
 
 # Only whole ids are accepted. With a prefix, a visitor could guess somebody else's result.
 _ID = re.compile(r"[0-9a-f]{32}")
@@ -85,6 +86,13 @@ def read(tasks: "Tasks", task_id: str) -> Any:
     if state is State.SUCCEEDED:
         update(result, _return_value=parse_json(row["result"]))
     return result
+
+
+def of_unsent(tasks: "Tasks", task_id: str, batch: "TaskBatch") -> Any:
+    """Return the `TaskResult` of a task that the task database does not have yet."""
+    if (task := _task_of(tasks, batch.submission.name)) is None:
+        raise exceptions.TaskResultDoesNotExist(task_id)
+    return calls.result_of(task, task_id, _call_of({"payload": batch.only([task_id]).payloads[0]}))
 
 
 def _call_of(row: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -102,7 +102,7 @@ class AsyncTasks:
         not_before: datetime | timedelta | None = None,
         deadline: datetime | timedelta | None = None,
         connection: AsyncConnection | None = None,
-        on_commit: bool = False,
+        on_commit: bool | None = None,
     ) -> list[Any]:
         """Submit one task for each item as `Tasks.map` does, and return their ids in order."""
         pool = await self._pool()

@@ -9,7 +9,6 @@ import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
-from functools import partial
 from typing import Any, Literal, Self, TypeVar, overload
 
 from rmqcluster.errors import OperationRefused
@@ -49,6 +48,8 @@ class Tasks:
     been stored then. Give it a `key`, so that repeating it finds the same task.
     """
 
+    _connects_at_once = True
+
     def __init__(self, database: str | None = None, by: str | None = None, *, connections: int = CONNECTIONS) -> None:
         """Connect to the task database.
 
@@ -59,12 +60,13 @@ class Tasks:
         waits for the first call, so that a module can create a client when it is imported.
         """
         self._database = database if database is not None else configured_database()
+        self._is_default = database is None
         self._by = by or calls.this_user()
         self._size = checked_size(connections)
         # There is a pool for each process id, because a forked child must neither use nor close its parent's.
         self._pools: dict[int, ThreadedPool] = {}
         self._sender = transactions.CommitSender()
-        if CONNECT_LATER not in os.environ:
+        if self._connects_at_once and CONNECT_LATER not in os.environ:
             self._pool.check()
         weakref.finalize(self, _close, self._pools)
 
@@ -90,7 +92,7 @@ class Tasks:
         deadline: datetime | timedelta | None = None,
         connection: Connection | None = None,
         unique_key: str | None = None,
-        on_commit: bool = False,
+        on_commit: bool | None = None,
     ) -> str: ...
     @calls.signed_as_submit  # type: ignore[misc]
     def submit(self, /, *args: Any, **kwargs: Any) -> str:
@@ -106,16 +108,16 @@ class Tasks:
         - `not_before` delays the task, and `deadline` makes it expire. Each is a `datetime`, or a `timedelta` from now.
         - `connection`, a psycopg connection to the task database, makes the submission part of that connection's
           transaction, which you commit.
-        - `on_commit=True` submits the task when Django's open transactions have committed, or at once if none is
-          open. Waiting for the task or looking it up submits it early, and a rollback then no longer withdraws it. It
-          cannot be combined with a key or with `connection`.
+        - `on_commit` concerns Django's `atomic`. Inside it, a task without a key or `connection` is submitted by the
+          commit and dropped by a rollback, unless you ask about it before. With True such asking is refused, and with
+          False the task is submitted at once. True cannot be combined with a key or with `connection`.
 
         Raises WrongArgument if the definition has not been applied or runs another function, TypeError if the arguments
         do not fit, and ConfigurationError for an invalid option or a payload that is too large.
         """
         call = calls.call_of_submit(self._by, args, kwargs)
-        if call.on_commit and (connections := transactions.open_transactions()):
-            return self._defer(call, connections)[0]
+        if transactions.open_transactions(call.on_commit) or call.on_commit:
+            return self._defer(call)[0]
         return self._pool.run(submit_one(call.submission, *call.payloads), call.connection)
 
     @overload
@@ -135,7 +137,7 @@ class Tasks:
         not_before: datetime | timedelta | None = None,
         deadline: datetime | timedelta | None = None,
         connection: Connection | None = None,
-        on_commit: bool = False,
+        on_commit: bool | None = None,
     ) -> list[Any]:
         """Submit one task for each item, as the builtin `map` would call the function, and return the ids.
 
@@ -145,20 +147,21 @@ class Tasks:
         """
         options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}
         call = calls.call_of_map(self._by, function, iterables, {**options, "on_commit": on_commit})
-        if call.on_commit and (connections := transactions.open_transactions()):
-            return self._defer(call, connections)
+        if transactions.open_transactions(call.on_commit) or call.on_commit:
+            return self._defer(call)
         return self._pool.run(submit_all(call.submission, call.payloads), call.connection)
 
-    def _defer(self, call: calls.Call, connections: list[Any]) -> list[str]:
-        """Check the tasks now, have them stored when these Django connections have committed, and return their ids."""
+    def _defer(self, call: calls.Call) -> list[str]:
+        """Check the tasks now, have them stored when Django's open transactions commit, and return their ids."""
         batch = self._pool.run(batch_of(call.submission, call.payloads))
-        # Storing an empty batch raises the errors that the real one would, while the caller can still roll back.
-        self._pool.run(store(TaskBatch(call.submission)))
-        self._sender.defer(batch, partial(self._store, batch), connections)
+        self._sender.submit(batch, self._destination(), call.on_commit)
         return list(batch.ids)
 
+    def _destination(self) -> transactions.Destination:
+        return transactions.Destination(self._store, self.rows, self._is_default)
+
     def _store(self, batch: TaskBatch, cancelled_by: Mapping[str, str]) -> None:
-        """Store a deferred batch, and cancel those of its tasks that were cancelled while it waited for the commit."""
+        """Store a deferred batch, and cancel those of its tasks that `cancelled_by` names."""
         pool = self._pool
         if not cancelled_by:
             pool.run(store(batch))

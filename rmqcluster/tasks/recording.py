@@ -82,13 +82,13 @@ class Recording:
     def add(self, call: calls.Call) -> list[str]:
         """Record the tasks of a call, now or when Django commits, and return their ids."""
         batch = drive(batch_of(call.submission, call.payloads), lambda _: None)
-        if call.on_commit and (connections := transactions.open_transactions()):
-            transactions.CommitSender().defer(batch, partial(self._store, batch, call.function), connections)
+        if connections := transactions.open_transactions(call.on_commit):
+            transactions.CommitSender().defer(batch, partial(self._store, call.function), connections, call.on_commit)
             return list(batch.ids)
-        return self._store(batch, call.function, {})
+        return self._store(call.function, batch, {})
 
     def _store(
-        self, batch: TaskBatch, function: TaskFunction[..., Any] | None, cancelled_by: Mapping[str, str]
+        self, function: TaskFunction[..., Any] | None, batch: TaskBatch, cancelled_by: Mapping[str, str]
     ) -> list[str]:
         """Record a batch and return its ids. If another task holds the batch's key, return that task's id instead."""
         submission = batch.submission
@@ -105,7 +105,7 @@ class Recording:
                 )
                 if task_id in cancelled_by:
                     _cancel(task, cancelled_by[task_id])
-                self.tasks[task_id] = task
+                self.tasks.setdefault(task_id, task)
                 if submission.key or submission.unique_key:
                     self._by_key[keys] = task
         return batch.ids

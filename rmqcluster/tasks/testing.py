@@ -92,7 +92,7 @@ class FakeTasks(_Double, Tasks):
         not_before: datetime | timedelta | None = None,
         deadline: datetime | timedelta | None = None,
         connection: Any = None,
-        on_commit: bool = False,
+        on_commit: bool | None = None,
     ) -> list[Any]:
         """Check and record one task for each item as `Tasks.map` would, and return their ids in order."""
         options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}

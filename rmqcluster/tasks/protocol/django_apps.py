@@ -21,6 +21,7 @@ from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction
 
 # The packages of other task queues, for which an installed library may have a module `tasks`.
 OTHER_QUEUES = ("celery", "django_q", "django_rq", "dramatiq", "huey", "procrastinate", "rq")
+OUTBOX_APP = "rmqcluster.django"
 _WITHOUT_TASKS = ("__main__", "conftest", "migrations", "tests")  # submodules that are not imported
 
 
@@ -30,7 +31,15 @@ def expanded(modules: Sequence[str]) -> list[str]:
     In that case Django is set up, and the module or package `tasks` of each installed app is imported.
     DJANGO_SETTINGS_MODULE takes precedence over the settings in the name. Raises ConfigurationError if the project has
     no task and no other module is named, and whatever an import raises.
+
+    A project that has an outbox also gets the scheduled task that forwards it, whichever modules are named.
     """
+    names = _with_project_modules(modules)
+    has_outbox = frameworks.has_django() and import_module("django.apps").apps.is_installed(OUTBOX_APP)
+    return [*names, f"{OUTBOX_APP}.forwarding"] if has_outbox else names
+
+
+def _with_project_modules(modules: Sequence[str]) -> list[str]:
     plain_modules = [name for name in modules if not name.startswith(DJANGO_PREFIX)]
     if not (settings_modules := [name.removeprefix(DJANGO_PREFIX) for name in modules if name not in plain_modules]):
         return plain_modules

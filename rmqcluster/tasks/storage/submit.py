@@ -87,6 +87,21 @@ class TaskBatch:
         spans = zip(map(int, self.starts), map(int, self.sizes), strict=True)
         return [bytes(self.joined[start - 1 : start - 1 + size]) for start, size in spans]
 
+    def add(self, task: str, payload: bytes | bytearray) -> None:
+        self.ids.append(task)
+        self.starts.append(str(len(self.joined) + 1))
+        self.sizes.append(str(len(payload)))
+        self.joined.extend(payload)
+
+    def only(self, tasks: Iterable[str]) -> "TaskBatch":
+        """Return a batch with just these of the tasks."""
+        wanted = set(tasks)
+        part = TaskBatch(self.submission)
+        for task, start, size in zip(self.ids, map(int, self.starts), map(int, self.sizes), strict=True):
+            if task in wanted:
+                part.add(task, self.joined[start - 1 : start - 1 + size])
+        return part
+
 
 def submit_one(submission: Submission, payload: bytes, *, task_id: str | None = None) -> Steps[str]:
     """Submit one task, and return its id. `task_id` replaces the random id.
@@ -136,10 +151,7 @@ def batch_of(submission: Submission, payloads: Iterable[bytes]) -> Steps[TaskBat
     for payload in payloads:
         if len(payload) > PAYLOAD_BYTES_MAX:
             raise ConfigurationError(f"the payload has {len(payload)} bytes; {PAYLOAD_BYTES_MAX} are possible")
-        batch.ids.append(new_id(submission.positional))
-        batch.starts.append(str(len(batch.joined) + 1))
-        batch.sizes.append(str(len(payload)))
-        batch.joined.extend(payload)
+        batch.add(new_id(submission.positional), payload)
         if len(batch.ids) > MAP_TASKS_MAX or len(batch.joined) > MAP_BYTES_MAX:
             limit = f"{MAP_TASKS_MAX} tasks with {MAP_BYTES_MAX >> 20} MiB of payloads"
             raise ConfigurationError(f"one map takes up to {limit}, so nothing was submitted; split it")
