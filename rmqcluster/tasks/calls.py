@@ -37,7 +37,7 @@ class Call(NamedTuple):
     payloads: Iterable[bytes]
     function: TaskFunction[..., Any] | None = None
     connection: Any = None
-    on_commit: bool = False
+    on_commit: bool | None = None
 
 
 class _Callee(NamedTuple):
@@ -73,12 +73,10 @@ def call_of_submit(by: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> C
 def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given: Mapping[str, Any]) -> Call:
     """Parse the arguments of `map` into a `Call`, whose payloads are encoded only as they are read.
 
-    `target` is a task function or the name of a definition. `given` has the options of `map`; one that is None, or
-    `on_commit=False`, counts as not set.
+    `target` is a task function or the name of a definition. `given` has the options of `map`; one that is None
+    counts as not set.
     """
     options = {name: value for name, value in given.items() if value is not None}
-    if options.get("on_commit") is False:
-        del options["on_commit"]
     if not iterables or (not callable(target) and len(iterables) > 1):
         raise TypeError("map() takes a function under @task and one iterable or more, or a name and one of payloads")
     if not callable(target):
@@ -97,10 +95,10 @@ def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given:
 
 
 def refuse_on_commit(call: Call) -> Call:
-    """Return the call unchanged, or raise ConfigurationError if it uses `on_commit`, which asyncio clients lack."""
+    """Return the call for an asyncio client, which waits for no commit. Raises ConfigurationError if it should."""
     if call.on_commit:
         raise ConfigurationError("on_commit= needs Tasks, not AsyncTasks: Django has no transactions in async code")
-    return call
+    return call._replace(on_commit=False)
 
 
 def signed_as_submit(method: F) -> F:
@@ -110,7 +108,7 @@ def signed_as_submit(method: F) -> F:
     """
 
     def shown(self, name, payload=b"", *args, key=None, priority=None, not_before=None, deadline=None,  # type: ignore[no-untyped-def]
-              connection=None, unique_key=None, on_commit=False, **kwargs): ...  # fmt: skip
+              connection=None, unique_key=None, on_commit=None, **kwargs): ...  # fmt: skip
 
     method.__signature__ = inspect.signature(shown)  # type: ignore[attr-defined]
     return method
@@ -262,8 +260,8 @@ def _call(name: str, by: str, options: Mapping[str, Any], **function_fields: Any
         raise TypeError(f"a submission has no option {unknown[0]!r}; there are {', '.join(OPTIONS)}")
     submission_options = dict(options)
     connection = submission_options.pop("connection", None)
-    on_commit = submission_options.pop("on_commit", False)
-    if not isinstance(on_commit, bool):
+    on_commit = submission_options.pop("on_commit", None)
+    if not isinstance(on_commit, bool | None):
         raise ConfigurationError(f"on_commit= takes True or False, not {type(on_commit).__name__}")
     if on_commit and connection is not None:
         raise ConfigurationError("with connection=, a task already waits for that commit; leave out on_commit=")
@@ -272,6 +270,8 @@ def _call(name: str, by: str, options: Mapping[str, Any], **function_fields: Any
             "on_commit= returns the task's id at once, but with a key that is known only at the submission; "
             "write transaction.on_commit(lambda: tasks.submit(…))"
         )
+    if connection is not None or any(options.get(key) is not None for key in KEYS):
+        on_commit = False
     submission = Submission(name, by, **submission_options, **function_fields)
     _warn_of_times(options)
     return Call(submission, (), None, connection, on_commit)

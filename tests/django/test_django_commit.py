@@ -12,8 +12,17 @@ from django.apps import apps
 from django.conf import settings
 from django.db import connections, transaction
 from django.db.utils import ConnectionHandler
+from django.test import TestCase
 
-from rmqcluster.tasks import AsyncTasks, ConfigurationError, DatabaseUnavailable, StillRunning, Tasks, WrongArgument
+from rmqcluster.tasks import (
+    AsyncTasks,
+    ConfigurationError,
+    DatabaseUnavailable,
+    OperationRefused,
+    StillRunning,
+    Tasks,
+    WrongArgument,
+)
 from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.testing import FakeAsyncTasks, FakeTasks
 from rmqcluster.tasks.thread_pool import ThreadedPool
@@ -59,19 +68,36 @@ def test_tasks_are_submitted_on_commit_in_order_with_the_ids_that_were_returned(
     signals.task_enqueued.disconnect(listen)
 
 
-def test_a_rollback_drops_all_tasks_but_those_that_were_asked_about(stored):
+def test_a_rollback_also_drops_a_task_that_was_asked_about(stored):
     with transaction.atomic():
         kept = total.enqueue(1)
         with suppress(KeyError), transaction.atomic():
-            dropped, asked = total.enqueue(2), total.enqueue(3)
-            asked.refresh()
+            dropped = total.enqueue(2)
+            dropped.refresh()
+            assert (dropped.status, total.get_result(dropped.id).args) == ("READY", [2])
             raise KeyError
         with pytest.raises(exceptions.TaskResultDoesNotExist):
             dropped.refresh()
-        assert stored() == [asked.id]
         asyncio.run(kept.arefresh())
-        assert stored() == [asked.id, kept.id]
-    assert stored() == [asked.id, kept.id]
+        assert stored() == []
+    assert stored() == [kept.id]
+
+
+def test_a_task_is_logged_if_an_earlier_commit_hook_raises(stored, caplog):
+    with suppress(ZeroDivisionError), transaction.atomic():
+        transaction.on_commit(lambda: 1 / 0)
+        result = total.enqueue(1)
+    assert [record.task_ids for record in errors_in(caplog)] == [[result.id]]
+
+
+def test_the_checks_say_how_to_get_an_outbox(stored):
+    [warning] = total.get_backend().check()
+    assert '"rmqcluster.django" to INSTALLED_APPS' in warning.hint
+
+
+def errors_in(caplog):
+    """Leaves out the warning about the missing outbox, which a process logs once."""
+    return [record for record in caplog.records if record.levelname == "ERROR"]
 
 
 def test_a_task_waits_for_the_transactions_of_all_databases(stored):
@@ -90,7 +116,7 @@ def test_a_task_is_logged_if_only_some_of_its_transactions_commit(stored, caplog
         for alias in rolled_back:
             transaction.set_rollback(True, alias)
     assert stored() == []
-    logged = [(record.levelname, record.task_ids) for record in caplog.records]
+    logged = [(record.levelname, record.task_ids) for record in errors_in(caplog)]
     assert logged == ([] if rolled_back == ALIASES else [("ERROR", [result.id])])
 
 
@@ -115,17 +141,17 @@ def test_an_earlier_commit_hook_may_ask_about_a_task(stored):
 
 
 @pytest.mark.parametrize("commits", [True, False])
-def test_cancelling_submits_nothing_before_the_commit(stored, commits):
+def test_cancelling_stores_only_the_cancelled_task_before_the_commit(stored, commits):
     fake = FakeTasks()
     with Tasks(settings.TASKS["default"]["OPTIONS"]["database"], by="ada") as tasks:
         with transaction.atomic():
             for client in (tasks, fake):
                 client.cancel(client.map(add, [1, 2], on_commit=True)[0])
-            assert stored() == fake.submitted == []
+            assert len(stored()) == len(fake.submitted) == 1
             transaction.set_rollback(not commits)
         rows = tasks.rows("select cancel_by from task order by number")
-    assert [row["cancel_by"] for row in rows] == (["ada", None] if commits else [])
-    assert [recorded.state for recorded in fake.submitted] == (["cancelled", "waiting"] if commits else [])
+    assert [row["cancel_by"] for row in rows] == (["ada", None] if commits else ["ada"])
+    assert [recorded.state for recorded in fake.submitted] == (["cancelled", "waiting"] if commits else ["cancelled"])
 
 
 def test_the_async_client_cancels_a_task_that_waits_for_a_commit(stored, database):
@@ -136,7 +162,6 @@ def test_the_async_client_cancels_a_task_that_waits_for_a_commit(stored, databas
     with Tasks(database.url) as tasks:
         with transaction.atomic():
             asyncio.run(cancel(tasks.submit(add, 1, on_commit=True)))
-            assert stored() == []
         assert tasks.rows("select cancel_by from task") == [{"cancel_by": "ada"}]
 
 
@@ -206,7 +231,7 @@ def test_a_long_outage_is_awaited_once_and_each_lost_task_is_logged(stored, data
         patch.setattr(ThreadedPool, "run", fail)
         patch.setattr("rmqcluster.tasks.transactions.OUTAGE_SECONDS", 0)
     assert (stored(), tries, later_hooks) == ([], [1], [1])
-    assert [(record.levelname, record.task_ids, record.task_payloads) for record in caplog.records] == [
+    assert [(record.levelname, record.task_ids, record.task_payloads) for record in errors_in(caplog)] == [
         ("ERROR", [task_id], [b'{"a":%d}' % number]) for number, task_id in enumerate(ids)
     ]
 
@@ -230,15 +255,29 @@ def lose_a_task():
         patch.setattr("rmqcluster.tasks.transactions.OUTAGE_SECONDS", 0)
 
 
-def test_the_client_waits_for_the_commit_only_when_asked_to(stored, database):
+def test_the_client_waits_for_the_commit_by_default(stored, database):
     with Tasks(database.url) as tasks, transaction.atomic():
-        at_once, awaited = tasks.submit(add, 1), tasks.submit(add, 2, on_commit=True)
-        many = tasks.map(add, [3, 4], on_commit=True)
-        assert stored() == [at_once]
+        at_once = [tasks.submit(add, 1, on_commit=False), *tasks.map(add, [1], on_commit=False)]
+        at_once.append(tasks.submit(add, 1, key="a"))
+        awaited, held, many = tasks.submit(add, 2), tasks.submit(add, 2, on_commit=True), tasks.map(add, [3, 4])
+        assert stored() == at_once
         with pytest.raises(StillRunning):
             tasks.result(awaited, 0)
-        assert stored() == [at_once, awaited]
-    assert stored() == [at_once, awaited, *many]
+        with pytest.raises(OperationRefused, match="only when its transaction commits"):
+            tasks.result(held, 0)
+        assert stored() == [*at_once, awaited]
+    assert stored() == [*at_once, awaited, held, *many]
+
+
+def test_in_a_test_case_only_an_explicit_option_waits_for_the_commit(stored):
+    fake = FakeTasks()
+    block = transaction.atomic()
+    block._from_testcase = True
+    with block, TestCase.captureOnCommitCallbacks() as callbacks:
+        at_once, asked, _ = fake.submit(add, 1), *(fake.submit(add, 2, on_commit=True) for _ in range(2))
+        assert fake.result(asked, 0) == 3
+        assert [recorded.id for recorded in fake.submitted] == [at_once, asked]
+    assert len(callbacks) == 2
 
 
 @pytest.mark.parametrize(("options", "is_locked"), [({}, True), ({"transaction_mode": None}, False)])
@@ -255,7 +294,7 @@ def test_the_doubles_do_the_same(stored):
     fake = FakeTasks()
     with transaction.atomic():
         later = fake.submit(add, 1, on_commit=True)
-        assert fake.result(asked := fake.submit(add, 2, on_commit=True), 0) == 3
+        assert fake.result(asked := fake.submit(add, 2), 0) == 3
     assert [recorded.id for recorded in fake.submitted] == [asked, later]
     with pytest.raises(ConfigurationError, match="not AsyncTasks"):
         asyncio.run(FakeAsyncTasks().submit(add, 1, on_commit=True))
