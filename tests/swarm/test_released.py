@@ -145,11 +145,12 @@ def test_an_old_stack_with_tasks_opens_and_its_backup_restores(images: Images, s
         shop.open(database_url(driver, "app", "POSTGRES_APP_PASS"), database_url(driver, "scheduler", "POSTGRES_PASS"))
         typed(release, "backup", backup)
 
+        with shop.taking_orders():
+            assert START_SCRIPT in typed(PROJECT, "init", ".").partition("kept")[2]
+            (place / START_SCRIPT).unlink()
+            typed(PROJECT, "init", ".")
+            typed(PROJECT, "build")
         typed(PROJECT, "down", "--yes")
-        assert START_SCRIPT in typed(PROJECT, "init", ".").partition("kept")[2]
-        (place / START_SCRIPT).unlink()
-        typed(PROJECT, "init", ".")
-        typed(PROJECT, "build")
         typed(PROJECT, "up")
         assert releases_in(host) == dict.fromkeys(before, __version__)
         assert "the running stack is up to date" in typed(PROJECT, "up")
