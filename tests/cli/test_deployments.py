@@ -37,3 +37,10 @@ def test_a_kind_loads_without_optional_libraries(hosting, missing):
         f"pkgutil.resolve_name({KINDS[hosting].deployment_class!r})"
     )
     subprocess.run([sys.executable, "-c", program], check=True, timeout=PATIENCE_SECONDS)
+
+
+@pytest.mark.redis
+def test_show_rabbitmq_prints_the_status_of_a_cluster_that_this_process_reaches(bench, run):
+    bench.form()
+
+    assert run("show", "rabbitmq")[1].startswith("HEALTHY  3 of 3 members serve.")

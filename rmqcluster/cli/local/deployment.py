@@ -34,7 +34,7 @@ class LocalDeployment(ClusterDeployment[Target]):
     def show_brokers(self) -> int:
         """Print `status` and then `queues`, and return the exit code."""
         context = click.get_current_context()
-        status_code: int = context.invoke(status, stack=False)
+        status_code: int = context.invoke(status)
         click.echo("")
         queues_code: int = context.invoke(queues)
         return status_code or queues_code
