@@ -15,6 +15,7 @@ from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError
 
 SECRET_MIN = 8  # shorter values, like the 1 of DEBUG=1, are not masked: they occur in too much other text
+PASSWORD_MIN = 4  # the same limit for a value that is known to be a secret
 VARIABLE_BYTES_MAX = 64 * 1024  # the kernel allows 128 KiB for one variable
 SHOWN_LINES = 10  # the most bad lines that an error lists
 RESERVED = ("HOME", "TMPDIR", "PYTHONPATH")
@@ -23,6 +24,8 @@ NAMES_OF_CODE = ("DJANGO_SETTINGS_MODULE",)
 # If this variable is set, `Tasks()` connects only when it is first used. A module may create one at import, and
 # the check of a deploy's imports has no database.
 CONNECT_LATER = "RMQCLUSTER_TASK_CONNECT_LATER"
+_NAME_OF_SECRET = re.compile(r"(PASSWORD|PASSWD|PASS|SECRET|TOKEN|KEY)$", re.IGNORECASE)
+_SWITCHES = ("true", "false", "none")
 _PASSWORD_IN_URL = re.compile(r"://[^\s/:@]*:([^\s/]+)@")
 
 
@@ -72,14 +75,14 @@ def secret_values(variables: Mapping[str, str]) -> list[str]:
     """Return the values to mask in output: all with at least `SECRET_MIN` characters, except the `NAMES_OF_CODE`.
 
     The password of a URL is also listed by itself, because a driver's error may show it without the rest.
+    For those, and for variables with a name like DB_PASSWORD, `PASSWORD_MIN` characters are enough.
     """
     values = [value for name, value in variables.items() if name not in NAMES_OF_CODE]
     passwords = [password for value in values for password in _PASSWORD_IN_URL.findall(value)]
-    return [value for value in dict.fromkeys([*values, *passwords, *map(unquote, passwords)]) if _is_long(value)]
-
-
-def _is_long(value: str) -> bool:
-    return len(value.strip()) >= SECRET_MIN
+    named = [value for name, value in variables.items() if _NAME_OF_SECRET.search(name)]
+    known = (value for value in (*named, *passwords, *map(unquote, passwords)) if value.lower() not in _SWITCHES)
+    long_values = (value for value in values if len(value.strip()) >= SECRET_MIN)
+    return list(dict.fromkeys([*long_values, *(value for value in known if len(value.strip()) >= PASSWORD_MIN)]))
 
 
 def with_database(variables: Mapping[str, str], address: str, password: str) -> dict[str, str]:

@@ -46,6 +46,12 @@ def test_only_what_could_be_a_secret_is_masked():
     assert app_env.secret_values(variables) == ["pg://me:pass%2Fword@db/x", "pass%2Fword", "pass/word"]
 
 
+def test_a_short_password_is_masked_too():
+    variables = {"DB_PASSWORD": "hunter2", "PIN_KEY": "4711", "A": "x://:abcde@b", "USE_TOKEN": "True", "HOST": "redis"}
+
+    assert app_env.secret_values(variables) == ["x://:abcde@b", "hunter2", "4711", "abcde"]
+
+
 def test_the_applications_own_database_url_wins():
     assert app_env.with_database({}, "postgresql://app@db/x", "a@b")[URL] == "postgresql://app:a%40b@db/x"
     for own in ({URL: "mine"}, {f"{URL}_FILE": "/mine"}):
