@@ -7,6 +7,7 @@ is deployed all the same. Listing a directory there only exempts it from being i
 
 import os
 import re
+import zlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -231,11 +232,13 @@ class _Walk:
 
 
 def _is_database(file: Path) -> bool:
-    """Tell whether a file is part of a SQLite database, or a dump with rows."""
+    """Tell whether a file is part of a SQLite database, or a dump with rows, which may be compressed with gzip."""
     if file.name.endswith("-shm") and file.with_name(file.name.removesuffix("shm") + "wal").exists():
         return True
     with file.open("rb") as stream:
         head = stream.read(private_files.HEAD_BYTES)
+    with suppress(zlib.error):
+        head = zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(head, private_files.HEAD_BYTES)
     return bool(_DATABASE_FILE.match(head) or _DUMP_WITH_ROWS.match(head))
 
 

@@ -1,5 +1,6 @@
 """Workers do not get what git ignores, whether or not git can be asked."""
 
+import gzip
 import os
 import random
 import sqlite3
@@ -158,9 +159,11 @@ def test_databases_are_left_out_although_nothing_ignores_them(tmp_path):
     dumps = {"all.sql": f"{schema}-- Data for Name: a; Type: TABLE DATA\n", "custom": "PGDMP\1\16"}
     dumps["my.sql"] = "-- MySQL dump 10.13\n-- Dumping data for table `a`\n"
     top = write(tmp_path / "p", "shop/jobs.py", **dumps, **{"schema.sql": schema})
+    (top / "all.sql.gz").write_bytes(gzip.compress(dumps["all.sql"].encode()))
+    (top / "schema.sql.gz").write_bytes(gzip.compress(schema.encode())[:-9] + b"damaged")
     with closing(sqlite3.connect(top / "db")) as database:
         database.executescript("pragma journal_mode = wal; create table a (b)")
-        assert files(top) == ["schema.sql", "shop/jobs.py"]
+        assert files(top) == ["schema.sql", "schema.sql.gz", "shop/jobs.py"]
 
 
 def test_files_that_workers_would_lose_are_listed_until_each_is_decided(tmp_path):
