@@ -25,7 +25,7 @@ def test_the_image_gets_what_the_runtime_is_tested_with() -> None:
 
     assert image.items() <= runtime.items()
     assert left_out == {
-        *("docker", "requests", "urllib3", "certifi", "charset-normalizer", "idna", "ruamel-yaml"),
+        *("docker", "requests", "urllib3", "certifi", "charset-normalizer", "idna", "ruamel-yaml", "packaging"),
         *("markdown-it-py", "mdurl", "pygments"),
         *("cryptography", "cffi", "pycparser"),
     }

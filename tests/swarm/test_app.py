@@ -176,7 +176,7 @@ def test_the_same_code_changes_nothing_and_broken_code_neither(shop: Shop) -> No
     assert "missing_package" in shop.swarm("app", "broken", code=78)
     (shop.code / "broken.py").unlink()
     requirements.write_text(f"{text}click==7.0\n")
-    assert re.search(r"constraint\) click==", shop.swarm("app", "shop.jobs", code=1))
+    assert re.search(r"constraint\) click>=", shop.swarm("app", "shop.jobs", code=1))
     requirements.write_text(text)
     assert "the running stack is up to date" in shop.swarm("app", "shop.jobs", "shop.more")
     assert before == (

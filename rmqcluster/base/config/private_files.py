@@ -53,7 +53,9 @@ _WEB_KEY = re.compile(r'"d"\s*:\s*"[\w-]{40}')  # the private part of a JSON Web
 _PUBLIC = re.compile(r"-----BEGIN [A-Z ]*(?:PUBLIC KEY|CERTIFICATE)|\A(?:ssh|ecdsa)-\S+ AAAA")
 _DUMP = re.compile(r"--\s+-- PostgreSQL database (cluster )?dump")
 _COOKIE = re.compile(r"""^(?:export )?RABBITMQ_ERLANG_COOKIE=["']?[\w+/-]{16}""", re.MULTILINE)
-_PASSWORD_IN_URL = re.compile(r"://[^\s/:@]*:(?!\$\{)[^\s/@]+@")
+# A password, or a token in place of the user. One that is only the name of a variable does not count.
+_LOGIN_IN_URL = re.compile(r"://[^\s/:@]*:(?!\$\{)[^\s/@]+@|https?://[^\s/:@$]+:?@")
+_OF_INSTALLERS = re.compile(r"(pyproject|uv|pdm|pylock.*)\.toml|(uv|poetry|pdm)\.lock|Pipfile(\.lock)?|setup\.cfg")
 
 
 def kind(path: Path) -> Private | None:
@@ -97,12 +99,12 @@ def _is_dump(text: str, names: set[str]) -> bool:
 def _has_passwords(path: Path, text: str) -> bool:
     """Tell whether a file has passwords in one of the forms that we know.
 
-    Those are a copy of a stack's `.env`, a broker's exported accounts, and pip requirements whose index URL has a
-    password.
+    Those are a copy of a stack's `.env`, a broker's exported accounts, and an installer's file in which a URL has a
+    login.
     """
     is_for_pip = path.suffix in (".txt", ".in") and re.search("requirements|constraints", path.parent.name + path.name)
     return bool(
         ("RABBITMQ_ERLANG_COOKIE=" in text and _COOKIE.search(text))
         or ('"password_hash"' in text and '"rabbit_password_hashing_' in text)
-        or (is_for_pip and _PASSWORD_IN_URL.search(text))
+        or ((is_for_pip or _OF_INSTALLERS.fullmatch(path.name)) and _LOGIN_IN_URL.search(text))
     )

@@ -25,7 +25,7 @@ from rmqcluster.deploy.demo.app_definitions import IMPORT_SECONDS
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import DemoApp, DemoState
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, RmqclusterError
-from rmqcluster.tasks.application import app_code, app_env, app_files, app_modules, app_project
+from rmqcluster.tasks.application import app_code, app_env, app_files, app_modules, app_packages, app_project
 from rmqcluster.tasks.project_name import project_name
 from rmqcluster.tasks.worker.users import USERS, unreadable
 
@@ -154,7 +154,7 @@ def _copied(demo: DemoState, app: DemoApp, say: Say) -> DemoApp:
     say(printable(f"copied from {source}: {len(code_files)} files; secrets: {', '.join(secret_values) or 'none'}"))
     for note in (*selection.notes, *_sqlite_warnings(source, code_files)):
         say(note)
-    return replace(app, packages=_installed(demo, app, code_files, requirements, say))
+    return replace(app, packages=_installed(demo, app, requirements, say))
 
 
 def _unfiltered_files(demo: DemoState, app: DemoApp) -> list[str]:
@@ -191,21 +191,21 @@ def _is_sqlite(path: Path) -> bool:
     return False
 
 
-def _installed(demo: DemoState, app: DemoApp, code_files: Sequence[Path], requirements: Sequence[str], say: Say) -> str:
+def _installed(demo: DemoState, app: DemoApp, requirements: Sequence[str], say: Say) -> str:
     """Install the copied project and its requirements, and return the name of the directory with the packages."""
     source = Path(app.source)
     code_directory = tasks.code(demo, app)
     project_directory = tasks.project(demo, app)
-    dependencies = []
-    if pyproject := app_project.read(source, code_files, app.modules, requirements, say):
+    lock = app_packages.lock_file(source, requirements)
+    metadata = None
+    if pyproject := app_project.read(source, app.modules, requirements, is_locked=lock is not None):
         metadata = app_project.metadata_of_build(
             pyproject, partial(packages.build, project_directory, code_directory, requirements, source, say), say
         )
         if metadata is None and pyproject.is_in_src:
             project_directory.symlink_to(code_directory / app_project.SOURCES)
-        dependencies = app_project.dependencies(pyproject, metadata, say)
-    provide = partial(packages.provide, demo.app_directory(), source=source, revision=app.revision, say=say)
-    return app_project.install(pyproject, requirements, dependencies, provide, say)
+    installation = app_packages.plan(source, lock, requirements, pyproject, metadata)
+    return packages.provide(demo.app_directory(), installation, source, code_directory, app.revision, say)
 
 
 def _switch(

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 IMPORT_SECONDS = 120.0
 SHOWN_LINES = 30
 _WHAT_WORKERS_GET = (
-    "Workers get the directory of --from, the packages of its requirements.txt or "
+    "Workers get the directory of --from, the packages of its lock file, requirements.txt or "
     "pyproject.toml, the variables of --env-file and the files of --secrets"
 )
 

@@ -23,6 +23,7 @@ from tempfile import TemporaryDirectory
 from rmqcluster import assets
 from rmqcluster.base.commands import BUILD
 from rmqcluster.base.process import programs
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable, quoted
 from rmqcluster.deploy.swarm.deploy import app_definitions
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
@@ -35,7 +36,8 @@ from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.deploy.swarm.project.wanted import Project, variables_here
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, IMAGE, app_image
 from rmqcluster.errors import CommandFailed, ConfigurationError, RmqclusterError
-from rmqcluster.tasks.application import app_project
+from rmqcluster.tasks.application import app_files, app_packages, app_project
+from rmqcluster.tasks.application.app_packages import PackageLists
 
 INPUTS_LABEL = "rmqcluster.app-inputs"  # on an image: the hash of all that it was built from
 # Rolling update from 0.18.2: an image without this label may hold databases and what git ignores.
@@ -43,15 +45,27 @@ FOLLOWS_GIT_LABEL = "rmqcluster.app-follows-git"
 BUILD_SECONDS = 3600.0
 SHOWN_LINES = 25
 INSTALLER = "image/install-python.sh"
+DROP_REPLACED = "image/drop-replaced.sh"
 WITH_LOGINS = "scripts/with-logins.sh"
 PIP_ADVICE = (
-    "A version that pip calls a constraint is that of a package of rmqcluster itself: allow it in your requirements. "
+    "A version that pip calls a constraint is one that the worker itself needs: allow it in your requirements. "
     f"For a compiler or a system library, build an image from the members' and name it in {IMAGE}"
 )
 MUSL_ADVICE = (
     "{base} is based on Alpine, where pip can use only wheels for musl (musllinux). If it found no version of a "
     "package, or tried to compile one, that package probably has none. {remedy}"
 )
+# Prints the values for environment markers in which an image may differ from this host.
+_PRINT_MARKERS = """
+import json, platform
+version = platform.python_version()
+print(json.dumps({
+    "python_full_version": version, "implementation_version": version, "python_version": version.rpartition(".")[0],
+    "platform_machine": platform.machine(), "platform_system": "Linux", "sys_platform": "linux", "os_name": "posix",
+    "platform_python_implementation": "CPython", "implementation_name": "cpython",
+}))
+"""
+_LOGIN = re.compile(rb"(?<=://)[^\s/@]+@")
 _INSTALLED = re.compile(r"project(/(?!\.\.(/|$))[^/]+)+")  # a path below project/, without a .. that leads out of it
 _METADATA = re.compile(r"project/[^/]+\.dist-info/METADATA")
 # Matches the lines in which Docker's builders report their own steps. Removing them leaves the output of the step
@@ -80,9 +94,12 @@ def build(project: Project, engine: Engine, say: Say) -> None:
     registry = project.variables.get("REGISTRY", "").strip().rstrip("/")
     earlier_names = [name, f"{registry}/{name}"] if registry else [name]
     sources = app_context.gather(project, say, _unfiltered_files(engine, earlier_names))
-    project_files, dependencies = _project(project, engine, base, sources, say)
-    install = partial(_with_requirements, project, engine, base, sources, say)
-    base = app_project.install(sources.pyproject, sources.lines, dependencies, install, say)
+    project_files, metadata = _project(project, engine, base, sources, say)
+    markers = partial(_markers, engine, base)
+    installation = app_packages.plan(
+        sources.directory, sources.lock, sources.lines, sources.pyproject, metadata, markers, app_context.TASKS_EXTRA
+    )
+    base = _with_requirements(project, engine, base, sources, say, installation)
     context = {**sources.code, **project_files, **_dockerfile("app")}
     scheduler_image = image_names["SCHEDULER_IMAGE"]
     inputs = _inputs(engine, [base, scheduler_image], context)
@@ -115,13 +132,13 @@ def _unfiltered_files(engine: Engine, names: Sequence[str]) -> list[str]:
     return [name.removeprefix("/app/") for name in os.fsdecode(result.stdout).split("\0") if name]
 
 
-def _project(project: Project, engine: Engine, base: str, sources: AppSources, say: Say) -> tuple[Context, list[str]]:
-    """Build the user's `pyproject.toml` project if necessary, and return its installed files and dependencies.
+def _project(project: Project, engine: Engine, base: str, sources: AppSources, say: Say) -> tuple[Context, str | None]:
+    """Build the user's `pyproject.toml` project if necessary, and return its installed files and its metadata.
 
     If a project with a `src` layout is not built, the files below `src` take the place of the installed ones.
     """
     if (pyproject := sources.pyproject) is None:
-        return {}, []
+        return {}, None
     installed: dict[str, bytes] = {}
 
     def build_and_read_metadata() -> str:
@@ -130,10 +147,19 @@ def _project(project: Project, engine: Engine, base: str, sources: AppSources, s
         return "".join(text.decode("utf-8", "replace") for name, text in installed.items() if _METADATA.fullmatch(name))
 
     metadata = app_project.metadata_of_build(pyproject, build_and_read_metadata, say)
-    dependencies = app_project.dependencies(pyproject, metadata, say, app_context.TASKS_EXTRA)
     if metadata is None and pyproject.is_in_src:
-        return sources.of_src(), dependencies
-    return installed, dependencies
+        return sources.of_src(), None
+    # The metadata has the URLs of dependencies as the user wrote them, perhaps with a password.
+    without_logins = {name: _LOGIN.sub(b"", text) for name, text in installed.items() if _METADATA.fullmatch(name)}
+    return installed | without_logins, metadata
+
+
+def _markers(engine: Engine, image: str) -> dict[str, str]:
+    """Return an image's values for environment markers, such as its version of Python. Raises CommandFailed."""
+    result = app_definitions.in_image(engine, image, ["python3", "-c", _PRINT_MARKERS])
+    if result.code:
+        raise CommandFailed(f"Python does not run in {image}:\n{quoted(result.err, SHOWN_LINES)}\nType:  {BUILD}")
+    return dict(parse_json(result.out))
 
 
 def _built_project(engine: Engine, tag: str, base: str, sources: AppSources, say: Say) -> dict[str, bytes]:
@@ -143,6 +169,8 @@ def _built_project(engine: Engine, tag: str, base: str, sources: AppSources, say
     """
     index_options = sources.requirements(app_project.index_options(sources.lines))
     context = {**sources.code, **index_options, INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("project")}
+    # The code lacks this file if it has a password.
+    context[f"code/{app_project.PYPROJECT}"] = sources.directory / app_project.PYPROJECT
     if _built_from(engine, tag) != (inputs := _inputs(engine, [base], context)):
         say(f"building the project of {app_project.PYPROJECT} on {base}")
         _build(engine, tag, base, context, inputs, "If the build needs a file that was left out, see above")
@@ -155,19 +183,24 @@ def _built_project(engine: Engine, tag: str, base: str, sources: AppSources, say
 
 
 def _with_requirements(
-    project: Project, engine: Engine, base: str, sources: AppSources, say: Say, lines: Sequence[str]
+    project: Project, engine: Engine, base: str, sources: AppSources, say: Say, installation: PackageLists
 ) -> str:
     """Return the name of an image that is `base` with these requirements installed, and build it if necessary.
 
     Without any requirements, that is `base` itself.
     """
-    if not lines:
+    if not installation.lists:
         return base
-    context = {**sources.requirements(lines), INSTALLER: assets.ROOT / INSTALLER, **_dockerfile("requirements")}
+    context = {
+        **sources.requirements(*installation.lists, is_locked=installation.is_locked),
+        **_dockerfile("requirements"),
+    }
+    context |= {script: assets.ROOT / script for script in (INSTALLER, DROP_REPLACED)}
+    context["lists/worker.txt"] = "\n".join(app_files.WORKER_NEEDS).encode()
     tag = f"rmqcluster-requirements:{project.stack}"
     inputs = _inputs(engine, [base], context)
     if _built_from(engine, tag) != inputs:
-        say(f"installing the requirements on {base}")
+        say(f"installing the {'locked packages' if installation.is_locked else 'requirements'} on {base}")
         try:
             _build(engine, tag, base, context, inputs, PIP_ADVICE)
         except CommandFailed as error:

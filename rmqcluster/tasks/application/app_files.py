@@ -11,6 +11,18 @@ from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError
 
 REQUIREMENTS = "requirements.txt"
+LOCKS = ("uv.lock", "poetry.lock", "pdm.lock", "Pipfile.lock", "pylock.toml")
+# The libraries of rmqcluster in the workers' image. One process imports both the worker and the application, and it
+# gets the application's version of a library, so that version must be in this range.
+WORKER_NEEDS = (
+    "redis>=5.0.1",
+    "pika>=1.3,<2",
+    "click>=8.1",
+    "tenacity>=8.2",
+    "python-dotenv>=1.0",
+    "prometheus-client>=0.23",
+    "rich>=13.7",
+)
 _COMMENT = re.compile(r"(^|\s)#.*")
 _INCLUDE = re.compile(r"(-r|--requirement|-c|--constraint)[\s=]*(.+)")
 _EDITABLE = re.compile(r"^(-e|--editable)[\s=]*")

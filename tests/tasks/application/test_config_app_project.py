@@ -1,10 +1,8 @@
 """What a `pyproject.toml` adds to a deployment, and when it adds nothing."""
 
-from pathlib import Path
-
 import pytest
 
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.tasks.application import app_project
 
 PROJECT = '[project]\nname = "shop"\ndependencies = ["a>=1", "rmqcluster[tasks]>=0.8", "My_Lib"]\n'
@@ -14,14 +12,13 @@ def read(place, text, module="src/jobs.py", lines=()):
     (place / "src").mkdir()
     (place / module).touch()
     (place / "pyproject.toml").write_text(text)
-    return app_project.read(place, [Path("pyproject.toml"), Path(module)], ["jobs"], lines, print)
+    return app_project.read(place, ["jobs"], lines)
 
 
 @pytest.mark.parametrize(
     ("text", "lines"),
     [
         ("[tool.ruff]", []),
-        ("[project", []),
         (PROJECT, ["."]),
         (PROJECT, [".[fast]"]),
         ('project.name="rmqcluster"', []),
@@ -39,35 +36,33 @@ def test_what_is_built(tmp_path, more, module, is_built):
     assert read(tmp_path, PROJECT + more, module).needs_build is is_built
 
 
-def test_no_index_is_asked_for_what_it_may_have_from_a_stranger(tmp_path):
-    pyproject, said = read(tmp_path, f'{PROJECT}[tool.uv.sources]\nmy-lib = {{path = "lib"}}'), []
-
-    assert app_project.dependencies(pyproject, None, said.append, ["extra"]) == ["a>=1", "extra"]
-    assert "my-lib has a source that only uv knows" in said[0]
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("[project", "is not valid TOML"),
+        ("[build-system]\n[tool.poetry]\npackage-mode = false\ndependencies.a = '^1'", "poetry lock"),
+    ],
+)
+def test_dependencies_that_cannot_be_read_are_refused(tmp_path, text, words):
+    with pytest.raises(ConfigurationError, match=words):
+        read(tmp_path, text)
 
 
 def test_a_build_knows_the_dependencies_better(tmp_path):
     metadata = 'Name: shop\nRequires-Dist: b; os_name == "posix"\nRequires-Dist: c; extra == "dev"\n\nRequires-Dist: d'
 
-    assert app_project.dependencies(read(tmp_path, PROJECT), metadata, print) == ['b; os_name == "posix"']
+    assert app_project.dependencies(read(tmp_path, PROJECT), metadata) == ['b; os_name == "posix"']
 
 
-def without_a(lines):
-    if "a" in lines:
-        raise CommandFailed("failed\n  | there is no a")
-    return lines
+def failing_build():
+    raise CommandFailed("there is no backend")
 
 
-def test_a_flat_project_is_deployed_without_dependencies_that_fail(tmp_path):
-    said = []
-
-    assert app_project.install(read(tmp_path, PROJECT, "jobs.py"), ["b"], ["a"], without_a, said.append) == ["b"]
-    assert said[1] == "  | there is no a"
-
-
-def test_a_src_layout_needs_its_dependencies_unless_hashes_list_them(tmp_path):
-    pyproject = read(tmp_path, PROJECT)
-
-    assert app_project.install(pyproject, ["b --hash=x"], ["a"], without_a, print) == ["b --hash=x"]
-    with pytest.raises(CommandFailed):
-        app_project.install(pyproject, [], ["a"], without_a, print)
+@pytest.mark.parametrize(
+    "text", ["project.dynamic = ['dependencies']", "[build-system]\n[tool.poetry.dependencies]\na = '^1'"]
+)
+def test_a_failed_build_fails_the_deploy_if_only_it_knows_the_dependencies(tmp_path, text):
+    with pytest.raises(CommandFailed, match="its dependencies are unknown"):
+        app_project.metadata_of_build(read(tmp_path, text), failing_build, print)
+    listed = app_project.read(tmp_path, ["jobs"], ["a==1"])
+    assert app_project.metadata_of_build(listed, failing_build, print) is None

@@ -8,7 +8,6 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from urllib.parse import unquote
 
@@ -19,7 +18,7 @@ from rmqcluster.deploy.swarm.project import directory, worker_wiring
 from rmqcluster.deploy.swarm.project.wanted import Project, dotenv
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, APP_FROM, ENV_FILE, SECRETS
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.tasks.application import app_code, app_env, app_files, app_modules, app_project
+from rmqcluster.tasks.application import app_code, app_env, app_files, app_modules, app_packages, app_project
 from rmqcluster.tasks.application.app_project import Pyproject
 
 Context = Mapping[str, Path | bytes]  # path in the build context -> a file on this host, or its content
@@ -76,8 +75,31 @@ class AppSources:
 
     code: Context
     lines: Sequence[str]  # the lines of requirements.txt
+    lock: Path | None
     pyproject: Pyproject | None
-    requirements: Callable[[Sequence[str]], Context]  # returns the build context for installing such lines
+    directory: Path
+    # Returns the files for an installer: those of the code, and also these paths even if they are ignored.
+    files_with: Callable[[Sequence[Path]], Sequence[Path]]
+
+    def requirements(self, *lists: Sequence[str], is_locked: bool = False) -> Context:
+        """Return the build context for installing these lists, which are those of `PackageLists`.
+
+        It has only the files that the requirements name, so that an edit of the other code installs nothing again.
+        """
+        context: dict[str, Path | bytes] = {}
+        local_paths = []
+        for list_number, lines in enumerate(lists):
+            rewritten_lines = []
+            for number, line in enumerate(lines):
+                if line.startswith(_CONSTRAINTS):
+                    context[f"lists/constraints-{number}.txt"] = Path(unquote(line.removeprefix(_CONSTRAINTS)))
+                rewritten_lines.append(f"-c constraints-{number}.txt" if line.startswith(_CONSTRAINTS) else line)
+            name = f"locked-{list_number}.txt" if is_locked else app_files.REQUIREMENTS
+            context[f"lists/{name}"] = "".join(f"{line}\n" for line in rewritten_lines).encode()
+            local_paths += [path for line in rewritten_lines for path in _local_paths(line)]
+        local_paths = [path for path in local_paths if os.path.lexists(self.directory / path)]
+        named_files = (file for file in self.files_with(local_paths) if any(map(file.is_relative_to, local_paths)))
+        return context | {f"project/{file}": self.directory / file for file in named_files}
 
     def of_src(self) -> Context:
         """Return the files below `src` as if they were the installed project, for a project that is not built."""
@@ -104,14 +126,15 @@ def gather(project: Project, say: Say, unfiltered_files: Iterable[str] = ()) -> 
     lines = app_files.requirements(code_directory)
     if not any("--hash" in line for line in lines):  # a file with hashes already lists all that its extras need
         lines = app_files.requirements(code_directory, TASKS_EXTRA)
-    files = selected.files
-    local_paths = [path for line in lines for path in _local_paths(line) if os.path.lexists(code_directory / path)]
-    # pip needs each local path that a requirement names, even if git or .dockerignore keeps it out of the code.
-    if missing_paths := [path for path in local_paths if not any(file.is_relative_to(path) for file in files)]:
-        files = app_code.select(code_directory, modules, excluded, missing_paths).files
+
+    def files_with(paths: Sequence[Path]) -> Sequence[Path]:
+        missing_paths = [path for path in paths if not any(file.is_relative_to(path) for file in selected.files)]
+        return (app_code.select(code_directory, modules, excluded, missing_paths) if missing_paths else selected).files
+
     code = {f"code/{file}": code_directory / file for file in selected.files}
-    pyproject = app_project.read(code_directory, selected.files, modules, lines, say)
-    return AppSources(code, lines, pyproject, partial(_requirements, code_directory, files))
+    lock = app_packages.lock_file(code_directory, [line for line in lines if line not in TASKS_EXTRA])
+    pyproject = app_project.read(code_directory, modules, lines, is_locked=lock is not None)
+    return AppSources(code, lines, lock, pyproject, code_directory, files_with)
 
 
 def _stack_files(project: Project) -> Iterator[Path]:
@@ -133,31 +156,13 @@ def _stack_files(project: Project) -> Iterator[Path]:
 
 
 def _private(code_directory: Path) -> Iterator[Path]:
-    """Yield up to two further paths in the code's directory that are left out, because they may hold secrets.
+    """Yield further paths in the code's directory that are left out, because they may hold secrets.
 
-    requirements.txt may have the password of a package index, and `tls` has keys unless it is a Python package.
+    The lists of packages may have the password of an index, and `tls` has keys unless it is a Python package.
     """
-    yield code_directory / app_files.REQUIREMENTS
+    yield from (code_directory / name for name in (app_files.REQUIREMENTS, *app_files.LOCKS))
     if not any(code_directory.glob("tls/*.py")):
         yield code_directory / "tls"
-
-
-def _requirements(code_directory: Path, files: Iterable[Path], lines: Sequence[str]) -> Context:
-    """Return the build context for installing these lines of requirements.
-
-    It has only the files that the lines name, so that an edit of the other code does not install anything again.
-    """
-    context: dict[str, Path | bytes] = {}
-    rewritten_lines = []
-    for number, line in enumerate(lines):
-        if line.startswith(_CONSTRAINTS):
-            context[f"lists/constraints-{number}.txt"] = Path(unquote(line.removeprefix(_CONSTRAINTS)))
-        rewritten_lines.append(f"-c constraints-{number}.txt" if line.startswith(_CONSTRAINTS) else line)
-    local_paths = [path for line in rewritten_lines for path in _local_paths(line)]
-    context |= {
-        f"project/{file}": code_directory / file for file in files if any(map(file.is_relative_to, local_paths))
-    }
-    return {**context, "lists/requirements.txt": "".join(f"{line}\n" for line in rewritten_lines).encode()}
 
 
 def _local_paths(line: str) -> list[Path]:
