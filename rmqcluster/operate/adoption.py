@@ -14,8 +14,8 @@ from rmqcluster.base.process.children import Children
 from rmqcluster.base.text import printable
 from rmqcluster.broker.admin.adoption_effects import REFUSE
 from rmqcluster.broker.admin.adoption_plan import Intended, PlanItem, compare
+from rmqcluster.broker.conf import failure_detector, operator_files, overrides, plugins, review
 from rmqcluster.broker.conf import generated as conf
-from rmqcluster.broker.conf import operator_files, overrides, plugins, review, tick_time
 from rmqcluster.broker.definitions.desired import wanted_stamp
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.existing import ExistingCluster, read_existing
@@ -85,7 +85,7 @@ def _broker_conf(settings: Settings, version: str | None, boot: Boot) -> dict[st
     """Return the settings of rabbitmq.conf for this boot: the operator's, overridden by the generated ones."""
     operators_settings = conf.operators(settings)
     generated = conf.render(boot, version, settings, Secret(""))
-    generated += tick_time.generated(settings.peer_timeout_seconds, operators_settings)
+    generated += failure_detector.tick_time(settings.peer_timeout_seconds, operators_settings)
     ours = (line.partition(" = ") for line in overrides.applied(operators_settings, generated).splitlines())
     return {setting.key: setting.value for setting in operators_settings} | {key: value for key, _, value in ours}
 

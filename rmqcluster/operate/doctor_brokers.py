@@ -11,7 +11,6 @@ from rmqcluster.base.commands import Advice, ToolCommand, with_names
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.steps import steps
-from rmqcluster.broker.admin import statistics
 from rmqcluster.broker.admin.logins import administrator_logins, get_with, monitor_logins
 from rmqcluster.broker.conf.endpoints import management_endpoint
 from rmqcluster.broker.conf.management_access import CONSEQUENCE
@@ -42,6 +41,14 @@ _LIMIT_FIX = (
 )
 FEDERATION = "federation"
 _EXCHANGE_TYPE = "x-federation-upstream"  # a broker has it if the plugin runs
+
+# Both parts are temporary children, which their supervisors forget and cannot restart.
+_RESTART_STATISTICS_PARTS = (
+    "[begin rpc:multicall(supervisor, terminate_child, [Top, Part]), rpc:multicall(Top, start_child, []) end "
+    "|| {Top, Part} <- [{rabbit_mgmt_agent_sup_sup, rabbit_mgmt_agent_sup}, "
+    "{rabbit_mgmt_sup_sup, rabbit_mgmt_sup}]], ok."
+)
+RESTART_STATISTICS = ToolCommand(f"rabbitmqctl eval '{_RESTART_STATISTICS_PARTS}'")
 
 
 def logins(status: Status) -> Iterator[Finding]:
@@ -89,7 +96,7 @@ def management_api(session: Session, view: StoreView | None) -> list[Finding]:
         return [Finding(MANAGEMENT, Level.UNKNOWN, shown(str(error)))]
     if not has_statistics:
         problem = f"that of {node} answers, but its statistics did not within {READ_SECONDS:g} s"
-        fix = Advice("if that lasts, restart the statistics; clients do not notice:  ", statistics.RESTART)
+        fix = Advice("if that lasts, restart the statistics; clients do not notice:  ", RESTART_STATISTICS)
         return [Finding(MANAGEMENT, Level.WARN, f"{problem}: `queues` shows no consumers, and the console hangs", fix)]
     if as_mapping(overview).get("disable_stats") is True:
         effect = "`queues` shows no counts, and `messages` needs the cookie to see how near the alarms are"

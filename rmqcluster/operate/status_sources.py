@@ -21,14 +21,14 @@ from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.broker.admin.management import ManagementApi
-from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.links import LinkFindings
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.cluster.core.overlay import Overlay
 from rmqcluster.cluster.core.records import FROZEN, UNRESPONSIVE, Past
-from rmqcluster.cluster.core.remark_parts import RemarkPart, read_hold
+from rmqcluster.cluster.core.remarks import RemarkPart, read_hold
+from rmqcluster.cluster.core.risks import TlsState
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.status.history import EVENTS_READ, read_past

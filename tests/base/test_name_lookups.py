@@ -18,7 +18,7 @@ from rmqcluster.cluster.store.trouble import translated
 from rmqcluster.deploy.swarm.deploy import up
 from rmqcluster.errors import BrokerUnavailable, StoreUnavailable
 from rmqcluster.operate import status_sources
-from rmqcluster.supervisor.api import postgres
+from rmqcluster.supervisor.api import task_health
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 SECONDS = 0.1
@@ -56,7 +56,7 @@ def resolver(monkeypatch):
     for module, name in (
         (status_sources, "ANSWER_SECONDS"),
         (life, "ANSWER_SECONDS"),
-        (postgres, "DEADLINE_SECONDS"),
+        (task_health, "POSTGRES_SECONDS"),
         (up, "PORT_SECONDS"),
         (client, "REPLY_SECONDS_MAX"),
     ):
@@ -101,7 +101,7 @@ def ask_epmd(port):
 
 
 def ask_postgres(port):
-    assert TOO_SLOW in postgres.postgres_word({"POSTGRES_HOST": "slow.test", "POSTGRES_PORT": str(port)})
+    assert TOO_SLOW in task_health.postgres_word({"POSTGRES_HOST": "slow.test", "POSTGRES_PORT": str(port)})
 
 
 def try_port(port):

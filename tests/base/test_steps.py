@@ -5,8 +5,7 @@ import pytest
 from rmqcluster.base.commands import Advice, Command, LiteralCommand, Shell
 from rmqcluster.base.steps import list_lines, split_steps, step_lines, steps
 from rmqcluster.base.wrapping import wrapped
-from rmqcluster.cluster.core.remark_parts import parts_of, read_hold
-from rmqcluster.cluster.core.remarks import Hold
+from rmqcluster.cluster.core.remarks import Hold, parts_of, read_hold
 
 TWO_WAYS = steps("mount its disk", "", Advice("if that is gone: ", Command("replace rabbit@b")))
 

@@ -4,8 +4,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from rmqcluster.base.tcp_probe import PROBE_SECONDS
-from rmqcluster.cluster.core.link_measures import Round
-from rmqcluster.cluster.core.links import REDIS, Needs
+from rmqcluster.cluster.core.links import REDIS, Needs, Round
 from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.supervisor.agent.link_watch import AgedReports, LinkWatch
 from rmqcluster.supervisor.agent.stall_watch import StallWatch

@@ -1,8 +1,11 @@
 """Measures the memory that a process really uses: the pages that it has touched, and that the kernel cannot drop.
 
 Workers use this to enforce a task's memory limit. A *rollup* is an open descriptor of /proc/PID/smaps_rollup.
+
+`share_heap` keeps the heap of a long-lived process with many threads small.
 """
 
+import ctypes
 import os
 import re
 from collections.abc import Iterator
@@ -15,6 +18,10 @@ from rmqcluster.base.process.procfs import read_file
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _SIZE = re.compile(rb"\n(\w+):\s+(\d+) kB")
+
+_M_ARENA_MAX = -8  # the option of mallopt(3) that limits the number of arenas
+_M_MMAP_THRESHOLD = -3
+_LARGE_BYTES = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,3 +113,14 @@ def has_huge_pages() -> bool:
 def _sizes(text: bytes) -> dict[bytes, int]:
     """Parse the lines `Name: N kB` of a file in /proc into bytes by name."""
     return {name: int(size) * 1024 for name, size in _SIZE.findall(text)}
+
+
+def share_heap() -> None:
+    """Make all threads that start later share one malloc arena of glibc, instead of each getting its own.
+
+    The GIL lets only one of them run at a time anyway. With musl, which has no arenas, this does nothing.
+    """
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(_M_ARENA_MAX, 1)
+        # By default this threshold rises, and the heap then keeps the memory of a large cluster's answers.
+        mallopt(_M_MMAP_THRESHOLD, _LARGE_BYTES)

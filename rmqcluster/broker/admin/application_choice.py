@@ -10,7 +10,7 @@ from rmqcluster.base.config.applications import applications_of, with_applicatio
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.base.config.signatures import signer
 from rmqcluster.broker.definitions import applied, rows
-from rmqcluster.broker.definitions.applied_applications import AppliedApplications, fingerprint_of
+from rmqcluster.broker.definitions.applied import AppliedApplications, fingerprint_of
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.wanted_rows import Wanted
 from rmqcluster.cluster.core.differences import MemberFiles

@@ -38,8 +38,7 @@ from rmqcluster.broker.admin.row_writer import (
 )
 from rmqcluster.broker.conf import operator_files
 from rmqcluster.broker.definitions import applied, deliveries, leftovers, live, rows, task_rows, wanted_rows
-from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
-from rmqcluster.broker.definitions.applied_applications import AppliedApplications
+from rmqcluster.broker.definitions.applied import Applied, AppliedApplications, DefinitionsSource
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, is_lasting
 from rmqcluster.broker.definitions.desired import PARAMETER, wanted_stamp
 from rmqcluster.broker.definitions.leftovers import Thing

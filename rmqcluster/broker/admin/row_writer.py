@@ -16,11 +16,10 @@ from rmqcluster.broker.conf.generated import FOUNDING_VHOST, default_vhost
 from rmqcluster.broker.definitions import applied, leftovers, live, rows, wanted_rows
 from rmqcluster.broker.definitions.batches import IMPORT_ORDER, WORK_MAX, batches
 from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference, compare, is_lasting
-from rmqcluster.broker.definitions.default_rows import default_rows
 from rmqcluster.broker.definitions.desired import PARAMETER, with_hash
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.definitions.live import Live
-from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME
+from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME, default_rows
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.cluster.core.differences import MemberFiles
 from rmqcluster.errors import CommandFailed

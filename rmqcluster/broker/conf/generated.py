@@ -16,7 +16,7 @@ from pathlib import Path
 from rmqcluster.base.atomic import write_file
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.account import MONITOR_TAGS, MONITOR_USER
-from rmqcluster.broker.conf import failure_detector, limits, listeners, overrides, plugins, tick_time, write_ahead_log
+from rmqcluster.broker.conf import failure_detector, limits, listeners, overrides, plugins, write_ahead_log
 from rmqcluster.broker.conf.decided_keys import sift
 from rmqcluster.broker.conf.endpoints import is_tls_alone
 from rmqcluster.broker.conf.operator_conf import ENCODING, ConfSetting, advanced_file, find, needs_cleaning, read_text
@@ -219,7 +219,7 @@ def completed(content: str, settings: Settings, kept: tuple[ConfSetting, ...]) -
     """Return `content`, the result of `render`, plus the generated lines that depend on the operator's settings."""
     tls_lines = listeners.encrypted(settings, sift(settings.paths)[0]) if settings.tls.is_on else ()
     content += "".join(f"{line}\n" for line in tls_lines)
-    content += tick_time.generated(settings.peer_timeout_seconds, kept)
+    content += failure_detector.tick_time(settings.peer_timeout_seconds, kept)
     return content + _management(settings, kept) + _advertised(settings, kept)
 
 

@@ -14,8 +14,7 @@ from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_USER, monitor_password, password_hash
 from rmqcluster.broker.definitions import hashing, leftovers
-from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST
-from rmqcluster.broker.definitions.applied_applications import SealedPassword
+from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST, SealedPassword
 from rmqcluster.broker.definitions.reading import SHIPPED_VHOST, Definitions
 from rmqcluster.broker.definitions.rows import sealed
 from rmqcluster.broker.version import as_numbers

@@ -23,10 +23,9 @@ from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
 from rmqcluster.broker.node import boot_step
-from rmqcluster.broker.node.boot_progress import BootEvidence, BootProgress
+from rmqcluster.broker.node.boot_progress import BootEvidence, BootProgress, StopProgress
 from rmqcluster.broker.node.output import OutputPipe
 from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership, tells_of_shortage
-from rmqcluster.broker.node.stop_progress import StopProgress
 from rmqcluster.broker.node.unclean_stop import UncleanMark
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import BrokerPhase, BrokerState, Exit, Purpose

@@ -1,8 +1,11 @@
-"""Tells a slow boot from a stuck one, and how far it has come.
+"""Tells a slow boot or shutdown from a stuck one, and how far a boot has come.
 
 A boot advances when the broker logs a new kind of line, recovers another vhost or queue, or works through its files,
 which it does in silence while it rebuilds an index. Each kind of evidence is finite, so a broker that repeats itself
 stops advancing.
+
+A shutdown is judged by the broker's work. Its output would not do: a broker logs nothing while it closes thousands of
+queues.
 """
 
 import math
@@ -31,6 +34,11 @@ _VHOST_BEGUN = re.compile(r"Making sure data directory '(.+?)' for vhost ")
 _QUEUES_RECOVERED = re.compile(r"Recovering ([0-9]{1,9}) queues of type (\w+) took")
 _QUEUE_REPAIRED = re.compile(r"Queue (.+) dropped \S+ persistent messages and \S+ transient messages after unclean")
 _CLASSIC = "rabbit_classic_queue"
+
+STOP_PERIOD_SECONDS = 2.0
+# A broker that only waits stays below both of these, even with thousands of queues.
+STOP_CORE_SHARE_MIN = 0.05
+STOP_BYTES_PER_SECOND_MIN = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,3 +166,25 @@ class BootProgress:
             by_type[_CLASSIC] = by_type.get(_CLASSIC, 0) + 1
             return True
         return False
+
+
+class StopProgress:
+    """Tracks one shutdown. `at` is the start of the last period in which the broker computed or used its disk."""
+
+    def __init__(self) -> None:
+        self.at = 0.0
+        self._period_start: tuple[float, float, int] | None = None
+
+    def measure(self, now: float, cpu_seconds: float, disk_bytes: int) -> None:
+        """Note the processor time that the broker has used until `now`, and the bytes that it has read and written."""
+        if self._period_start is not None:
+            began_at, cpu_seconds_before, disk_bytes_before = self._period_start
+            seconds = now - began_at
+            if seconds < STOP_PERIOD_SECONDS:
+                return
+            has_computed = cpu_seconds - cpu_seconds_before >= STOP_CORE_SHARE_MIN * seconds
+            # A broker with few queues needs little work to reach its first wait. Only a frozen one does none.
+            has_begun = not self.at and cpu_seconds > cpu_seconds_before
+            if has_begun or has_computed or disk_bytes - disk_bytes_before >= STOP_BYTES_PER_SECOND_MIN * seconds:
+                self.at = began_at
+        self._period_start = (now, cpu_seconds, disk_bytes)

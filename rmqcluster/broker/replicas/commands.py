@@ -21,7 +21,7 @@ from rmqcluster.cluster.core.placement import Replica, Steps
 from rmqcluster.cluster.core.queues import churn, facts, growth
 from rmqcluster.cluster.core.queues.copies import CopyHistory
 from rmqcluster.cluster.core.queues.facts import Move, QueueFacts, QueueHistory, QueueKind, QueueReport, ReplicaName
-from rmqcluster.cluster.core.queues.pacing import CopyTurns
+from rmqcluster.cluster.core.queues.growth import CopyTurns
 from rmqcluster.errors import CommandFailed
 
 T = TypeVar("T")

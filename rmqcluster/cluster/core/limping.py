@@ -10,8 +10,18 @@ from collections.abc import Iterator
 
 from rmqcluster.cluster.core import evidence, stop_costs
 from rmqcluster.cluster.core.hosts import host_name
-from rmqcluster.cluster.core.link_measures import STALLING_PERCENT, STEADY_PERCENT
-from rmqcluster.cluster.core.links import REDIS, FaultKind, Link, LinkFault, LinkFindings, LinkReport, Needs, in_order
+from rmqcluster.cluster.core.links import (
+    REDIS,
+    STALLING_PERCENT,
+    STEADY_PERCENT,
+    FaultKind,
+    Link,
+    LinkFault,
+    LinkFindings,
+    LinkReport,
+    Needs,
+    in_order,
+)
 from rmqcluster.cluster.core.model import Observation, once
 from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.cluster.core.versions import has_khepri

@@ -20,7 +20,6 @@ from typing import Any, TypeVar
 
 from rmqcluster.base.config.policy import JoinMode as JoinMode
 from rmqcluster.base.config.policy import Policy as Policy
-from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import Disk as Disk
 from rmqcluster.cluster.core.disk import DiskHealth, FileCheck
 from rmqcluster.cluster.core.disk import DiskKind as DiskKind
@@ -36,7 +35,7 @@ from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remarks import Blocker, Code, Hold, QueueNote
-from rmqcluster.cluster.core.risks import LastBackup
+from rmqcluster.cluster.core.risks import LastBackup, TlsState
 
 T = TypeVar("T")
 

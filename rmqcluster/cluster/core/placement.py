@@ -15,8 +15,7 @@ from dataclasses import dataclass, field, replace
 from rmqcluster.base.commands import CONVERT_ALL, Chain, Command
 from rmqcluster.base.text import listed
 from rmqcluster.cluster.core.queues.facts import Move, QueueFacts, QueueKind, QueueReport, target
-from rmqcluster.cluster.core.queues.growth import REDUNDANT_COUNT
-from rmqcluster.cluster.core.queues.pacing import CopyTurns
+from rmqcluster.cluster.core.queues.growth import REDUNDANT_COUNT, CopyTurns
 from rmqcluster.cluster.core.queues.plugin_data import why_not_leave
 from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, reason, remedy, replica_size
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from rmqcluster.cluster.core.queues.facts import CopyProgress, QueueReport
-from rmqcluster.cluster.core.queues.pacing import LARGE_COPY_BYTES
+from rmqcluster.cluster.core.queues.growth import LARGE_COPY_BYTES
 
 COPY = "copy"
 BOOT = "boot"

@@ -1,6 +1,8 @@
 """Records for risks: things that do no harm yet, but lead to an outage or a loss if nobody acts.
 
 Those are certificates that will expire, and overdue backups. `cluster/status/risks.py` finds them.
+
+`TlsState` is what a member announces about its certificates, and `is_near_end` says when to warn that one will expire.
 """
 
 from dataclasses import dataclass
@@ -36,3 +38,51 @@ class LastBackup:
 
     at: float  # Unix seconds
     overdue_hours: int  # the age at which a backup is overdue; 0 means never
+
+
+WARNING_DAYS = {RiskKind.CERTIFICATE: 30, RiskKind.CA: 30, RiskKind.PUBLIC_CERTIFICATE: 14}
+# No warning is given while more than this share of a certificate's lifetime is left. ACME clients renew when a third is
+# left, so a short-lived certificate would otherwise always cause one.
+WARNING_SHARE = 0.25
+
+
+def is_near_end(kind: RiskKind, not_before: int, not_after: int, now: float) -> bool:
+    """Tell whether it is time to warn that a certificate will expire. Times are Unix seconds."""
+    return not_after - now < min(WARNING_DAYS[kind] * DAY_SECONDS, WARNING_SHARE * (not_after - not_before))
+
+
+@dataclass(frozen=True, slots=True)
+class TlsState:
+    """A member's TLS mode, and how many days its certificates have left.
+
+    Days are rounded down and never negative: 0 means that less than a day is left, or that the certificate has expired.
+    None means unknown.
+    """
+
+    mode: str  # the value of RMQCLUSTER_TLS
+    certificate_days: int | None = None
+    ca_days: int | None = None  # for whichever CA in the certificate's chain expires first
+    # For the optional second certificate, which clients get if they ask for one of its names by SNI. It is also None
+    # if there is no such certificate.
+    public_certificate_days: int | None = None
+    # The `RiskKind` of each certificate that is near its end. It is None if a file is unreadable.
+    expiring: tuple[str, ...] | None = None
+    expired: tuple[str, ...] | None = None  # like `expiring`, for those that are past their end
+
+    def days_left(self, kind: RiskKind) -> int | None:
+        return {
+            RiskKind.CERTIFICATE: self.certificate_days,
+            RiskKind.CA: self.ca_days,
+            RiskKind.PUBLIC_CERTIFICATE: self.public_certificate_days,
+        }[kind]
+
+    def is_expiring(self, kind: RiskKind) -> bool | None:
+        """Tell whether this certificate is near its end, or return None if that is unknown.
+
+        `expiring` decides if it is set, because the member has computed it with `is_near_end`, from the whole lifetime.
+        Otherwise the days that are left are compared with `WARNING_DAYS`.
+        """
+        if self.expiring is not None:
+            return kind in self.expiring
+        days = self.days_left(kind)
+        return None if days is None else days < WARNING_DAYS[kind]

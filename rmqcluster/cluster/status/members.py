@@ -7,8 +7,7 @@ from rmqcluster.cluster.core.hosts import host_name, own_address
 from rmqcluster.cluster.core.links import merged
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, Policy, View
 from rmqcluster.cluster.core.records import FROZEN, SET_ASIDE, STOPPING, UNRESPONSIVE
-from rmqcluster.cluster.core.remark_parts import parts_of
-from rmqcluster.cluster.core.remarks import Hold
+from rmqcluster.cluster.core.remarks import Hold, parts_of
 from rmqcluster.cluster.status.format import advice_for, in_full, name, shown
 from rmqcluster.cluster.status.model import MemberStatus, Sources
 

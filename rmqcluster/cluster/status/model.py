@@ -20,8 +20,7 @@ from rmqcluster.cluster.core.overlay import Overlay
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.core.records import STOPPING, Moved, Past
-from rmqcluster.cluster.core.remark_parts import RemarkPart
-from rmqcluster.cluster.core.remarks import QueueNote
+from rmqcluster.cluster.core.remarks import QueueNote, RemarkPart
 from rmqcluster.cluster.core.risks import Risk, RiskKind
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.core.workload.report import WorkloadReport

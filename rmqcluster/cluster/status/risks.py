@@ -8,8 +8,7 @@ from collections.abc import Iterator
 
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import Advice, Command
-from rmqcluster.cluster.core.certificates import WARNING_DAYS
-from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk, RiskKind
+from rmqcluster.cluster.core.risks import DAY_SECONDS, WARNING_DAYS, Risk, RiskKind
 from rmqcluster.cluster.status.expiry import affected
 from rmqcluster.cluster.status.format import duration, short_name
 from rmqcluster.cluster.status.picture import Note, Picture

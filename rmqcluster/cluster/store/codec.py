@@ -23,7 +23,7 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.model import Announcement, ChangeNote, Claim, Lease, NameOwner, Record
 from rmqcluster.cluster.core.operations import Operation
-from rmqcluster.cluster.core.remark_parts import parts_of
+from rmqcluster.cluster.core.remarks import parts_of
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malformed, Part, maybe, number, seconds
 

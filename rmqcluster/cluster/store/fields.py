@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rmqcluster.base.text import TEXT_LIMIT, is_node_name, printable
-from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.hosts import own_address
 from rmqcluster.cluster.core.links import LinkFault, LinkFindings
@@ -32,9 +31,8 @@ from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import MemberCount, OnlyCopies, SingleCopies
-from rmqcluster.cluster.core.remark_parts import RemarkPart, read_blocker, read_hold, read_note
-from rmqcluster.cluster.core.remarks import QueueNote
-from rmqcluster.cluster.core.risks import LastBackup
+from rmqcluster.cluster.core.remarks import QueueNote, RemarkPart, read_blocker, read_hold, read_note
+from rmqcluster.cluster.core.risks import LastBackup, TlsState
 
 NAMES_LIMIT = 256  # the most node names that are read: a cluster's members, with room for other nodes
 NUMBER_LIMIT = 10**12  # the highest epoch or sequence number; Lua counts exactly up to here

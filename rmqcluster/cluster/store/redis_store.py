@@ -10,12 +10,14 @@ everything unverified, and cannot carry out actions.
 
 Every call can raise StoreUnavailable, or StoreRefused if waiting will not help, as after a refused login. After an
 error from Redis or the network, the next call reconnects.
+
+At a cookie rotation, the values and the history are signed again, for members that will know only the new cookie.
 """
 
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -31,7 +33,7 @@ from rmqcluster.cluster.core.model import Announcement, ChangeNote, Lease, Store
 from rmqcluster.cluster.core.operations import Operation
 from rmqcluster.cluster.core.records import Event, Heartbeat
 from rmqcluster.cluster.core.workload.report import WorkloadReport
-from rmqcluster.cluster.store import client, codec, events, facts, lua, resign, workload
+from rmqcluster.cluster.store import client, codec, events, facts, lua, workload
 from rmqcluster.cluster.store.actor import Actor
 from rmqcluster.cluster.store.acts import carry_out
 from rmqcluster.cluster.store.address import read_address
@@ -247,11 +249,11 @@ class RedisStore:
         def rewrite_history() -> None:
             with self._calling(self._redis):
                 rows = self._redis.xrevrange(self._keys.events, count=2 * EVENTS_KEPT)
-            script_arguments = resign.history(rows, self._keys.events, keyring(self._settings).accepted, cookie)
+            script_arguments = _history_signed_again(rows, self._keys.events, keyring(self._settings).accepted, cookie)
             if script_arguments and not self._run(lua.REWRITE, script_arguments):
                 raise Overtaken(f"Redis at {self._address}: other clients keep adding to the history; find out which")
 
-        self._act(lambda contents: resign.values(contents, cookie), cookie=cookie)
+        self._act(lambda contents: _sign_values_again(contents, cookie), cookie=cookie)
         self._conflict_retry.call(rewrite_history)
 
     def ping_facts(self) -> ServerFacts:
@@ -371,3 +373,30 @@ class RedisStore:
             warnings.append(f"Redis at {self._address} answers without a password; set requirepass or a user list")
         self._server_warnings = tuple(warnings)
         self._server_checked_at = now
+
+
+def _sign_values_again(s: Contents, cookie: Secret) -> None:
+    """Rewrite each value in the reading `s` that another cookie has signed, and keep its TTL.
+
+    The caller's write then signs them with `cookie`. Values in a later release's format are left alone.
+    """
+    for key, signer in s.signers.items():
+        value = s.get(key) if signer != cookie and key not in s.newer else None
+        if value is not None:
+            s.put(key, value, s.seconds_left(key))
+
+
+def _history_signed_again(
+    newest_first: Sequence[events.Row], key: str, accepted: Collection[Secret], cookie: Secret
+) -> list[str]:
+    """Return the arguments for `lua.REWRITE` that sign the stream's entries with `cookie`.
+
+    The list is empty if no entry would change. An entry that none of the `accepted` cookies has signed stays as it is.
+    """
+    entry_arguments = []
+    has_changes = False
+    for row_id, old_fields in reversed(newest_first):
+        fields = events.signed_again(old_fields or {}, key, accepted, cookie)
+        has_changes |= fields != old_fields
+        entry_arguments += [row_id, str(2 * len(fields)), *(text for pair in fields.items() for text in pair)]
+    return [key, newest_first[0][0], *entry_arguments] if has_changes else []

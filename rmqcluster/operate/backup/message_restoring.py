@@ -19,7 +19,7 @@ from rmqcluster.operate.backup.contents import Inventory, QueueName, Row
 from rmqcluster.operate.backup.message_choice import BacklogSurvey, DiskSpace, LiveQueue, QueueChoice
 from rmqcluster.operate.backup.message_progress import BatchOperator
 from rmqcluster.operate.backup.site import BackupSite
-from rmqcluster.operate.transfer.limits import drop_limits
+from rmqcluster.operate.transfer.traits import drop_limits
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,12 +27,19 @@ from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer import export_format
 from rmqcluster.operate.transfer.content import RawMessage, split_properties
-from rmqcluster.operate.transfer.limits import DropLimits, Row, drop_limits
 from rmqcluster.operate.transfer.link import TransferFailed
 from rmqcluster.operate.transfer.mover import MovedMessages, Mover
 from rmqcluster.operate.transfer.reading import BATCH, GLANCE
 from rmqcluster.operate.transfer.room import RoomWatch
-from rmqcluster.operate.transfer.traits import QueueTraits, arrival_hazards, holding_hazards, queue_traits
+from rmqcluster.operate.transfer.traits import (
+    DropLimits,
+    QueueTraits,
+    Row,
+    arrival_hazards,
+    drop_limits,
+    holding_hazards,
+    queue_traits,
+)
 from rmqcluster.operate.vhost_access import vhost_access
 
 POLL_SECONDS = 0.5

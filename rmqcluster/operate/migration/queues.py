@@ -30,7 +30,7 @@ from rmqcluster.operate.migration.policies import SourcePolicies
 from rmqcluster.operate.migration.source import SourceFacts
 from rmqcluster.operate.migration.topology import Topology
 from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE, ForwardedQueue
-from rmqcluster.operate.transfer.limits import DEFAULT_DELIVERY_LIMIT, drop_limits
+from rmqcluster.operate.transfer.traits import DEFAULT_DELIVERY_LIMIT, drop_limits
 
 STREAM = "stream"
 OPERATOR_POLICY = "operator_policy"

@@ -55,7 +55,7 @@ class Mover:
 
     Methods raise BrokerUnavailable if a connection is lost, and TransferFailed if the broker refuses something. After a
     lost connection or an alarm, use a new mover. Unacknowledged messages then go back to the source, which counts
-    towards a delivery limit. The caller has to check that limit (`limits.py`), and to say whether the source is
+    towards a delivery limit. The caller has to check that limit (`traits.py`), and to say whether the source is
     `auto_delete`.
     """
 

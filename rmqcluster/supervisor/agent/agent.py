@@ -9,7 +9,6 @@ from dataclasses import replace
 
 from rmqcluster.cluster.core import evidence, repairs
 from rmqcluster.cluster.core.actions import ExitProcess
-from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.generations import while_running
 from rmqcluster.cluster.core.logins import LoginCheck, admits_all_clients
@@ -31,7 +30,7 @@ from rmqcluster.cluster.core.queues import notes as queue_notes
 from rmqcluster.cluster.core.queues import plugin_data, single_copies
 from rmqcluster.cluster.core.records import Identity, Snapshot
 from rmqcluster.cluster.core.remarks import QueueNote
-from rmqcluster.cluster.core.risks import LastBackup
+from rmqcluster.cluster.core.risks import LastBackup, TlsState
 from rmqcluster.cluster.rules import announcement as announcing
 from rmqcluster.cluster.rules.engine import Rule, decide
 from rmqcluster.cluster.rules.failing_disk import disk_unusable

@@ -14,9 +14,20 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
 
-from rmqcluster.cluster.core import evidence, limping, link_measures
-from rmqcluster.cluster.core.link_measures import Round
-from rmqcluster.cluster.core.links import REDIS, Link, LinkReport, LinkView, Needs
+from rmqcluster.cluster.core import evidence, limping
+from rmqcluster.cluster.core.links import (
+    RECENT_ROUNDS,
+    REDIS,
+    ROUNDS_KEPT,
+    STALLING_PERCENT,
+    STEADY_PERCENT,
+    Link,
+    LinkReport,
+    LinkView,
+    Needs,
+    Round,
+    judge_rounds,
+)
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.rules.set_aside import own_report
 from rmqcluster.supervisor.agent.ports import Clock
@@ -190,7 +201,7 @@ class LinkWatch:
             return
         self._round_at = now
         self._fetch_all()
-        if self._stalls.percent < link_measures.STALLING_PERCENT:  # A starved member has no time to spare.
+        if self._stalls.percent < STALLING_PERCENT:  # A starved member has no time to spare.
             count = ALERT_PROBES if is_alert else CALM_PROBES
             for node, peer in self._peers.items():
                 self._begin("probe", node, partial(self._probe, o, node, peer, count))
@@ -202,11 +213,9 @@ class LinkWatch:
 
     def _is_alert(self, o: Observation) -> bool:
         """Tell whether a probe has failed lately, or any member reports trouble."""
-        recent = (probes for peer in self._peers.values() for probes in peer.rounds[-link_measures.RECENT_ROUNDS :])
+        recent = (probes for peer in self._peers.values() for probes in peer.rounds[-RECENT_ROUNDS:])
         return any(probes.symptom for probes in recent) or any(
-            report.yields
-            or report.stalled_percent >= link_measures.STEADY_PERCENT
-            or not all(link.is_sound for link in report.links)
+            report.yields or report.stalled_percent >= STEADY_PERCENT or not all(link.is_sound for link in report.links)
             for report in o.links.reports.values()
         )
 
@@ -246,8 +255,8 @@ class LinkWatch:
             had_fault = peer.link is not None and bool(peer.link.fault)
             brokers_talk = o.view is not None and node in o.view.running
             peer.probed_at = self._clock.monotonic()
-            peer.rounds = (*peer.rounds, probes)[-link_measures.ROUNDS_KEPT :]
-            peer.link = link_measures.judge(node, port, peer.rounds, had_fault=had_fault, brokers_talk=brokers_talk)
+            peer.rounds = (*peer.rounds, probes)[-ROUNDS_KEPT:]
+            peer.link = judge_rounds(node, port, peer.rounds, had_fault=had_fault, brokers_talk=brokers_talk)
 
     def _fetch_all(self) -> None:
         for node, peer in self._peers.items():
@@ -266,7 +275,7 @@ class LinkWatch:
                 peer.failures = 0
             for report, age_seconds in answer:
                 self._keep(report, asked_at - age_seconds)
-        if self._yields_since is not None or self._stalls.percent >= link_measures.STALLING_PERCENT:
+        if self._yields_since is not None or self._stalls.percent >= STALLING_PERCENT:
             self.on_news()
 
     def _keep(self, report: LinkReport, made_after: float) -> None:

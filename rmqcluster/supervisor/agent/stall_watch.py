@@ -8,7 +8,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 
-from rmqcluster.cluster.core.link_measures import stalled_percent
+from rmqcluster.cluster.core.links import stalled_percent
 from rmqcluster.supervisor.agent.ports import Clock
 
 STEP_SECONDS = 0.97  # no multiple of the period of a cgroup's quota, at whose start a process always runs

@@ -3,6 +3,11 @@
 It alternates between a tick of the `Agent` and a wait for input: signals, the broker's output and sd_notify messages,
 exits of children, and wake-ups from the worker threads. Those threads do whatever has to wait for Redis, a broker or a
 hanging disk. In the end, the loop returns an exit code that says why it stopped.
+
+`Fallback` is what a supervisor does while its ticks raise errors. A bug of ours or a full disk must never take down a
+member's running broker. So the heartbeat continues, another member gets the chance to take the lease, and a requested
+stop is still clean. A founder whose founding is not committed is no member yet, and its broker is killed. Nothing here
+uses the rules, because they may be what fails.
 """
 
 import selectors
@@ -14,16 +19,19 @@ from rmqcluster.base.process.children import Children
 from rmqcluster.base.process.notify import NotifySocket
 from rmqcluster.base.process.reserve import VITAL_PORTIONS, Reserve, shortage_in_words
 from rmqcluster.base.process.signals import Wakeup
-from rmqcluster.cluster.core.actions import ExitProcess
-from rmqcluster.cluster.core.model import Exit
+from rmqcluster.cluster.core.actions import AbandonClaim, ExitProcess, Leave, ReleaseLease
+from rmqcluster.cluster.core.model import Exit, Stage
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError
 from rmqcluster.supervisor.agent.agent import Agent
 from rmqcluster.supervisor.agent.budget import StopBudget
-from rmqcluster.supervisor.agent.fallback import Fallback
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.ports import SupervisedBroker
 from rmqcluster.supervisor.agent.store_worker import StoreWorker
 from rmqcluster.supervisor.agent.threads import Stepper
+
+FAILURES_MAX = 3  # after this many failed ticks in a row, the lease and the claim are given up
+KILL_SECONDS = 0.5  # the part of the stop budget that is kept for killing a broker that has not exited
+BROKERLESS_SECONDS = 60.0  # if ticks fail this long and no broker runs, exit: a new process may do better
 
 # The longest wait between two ticks: at rest, while something is changing, and during a stop.
 STEADY_TURN_SECONDS = 2.0
@@ -32,6 +40,64 @@ STOPPING_TURN_SECONDS = 0.1
 UNREGISTER_SECONDS = 1.0  # how long the last writes to Redis may take
 RESERVED_DESCRIPTORS = 16  # file descriptors kept for a tick in a shortage; starting the broker needs half at once
 KILLED_SECONDS = 2.0  # how long a process may take to exit after SIGKILL
+
+
+class Fallback:
+    """Stands in for each tick that fails, and counts how many have failed in a row."""
+
+    def __init__(self, agent: Agent, worker: StoreWorker, broker: SupervisedBroker, budget: StopBudget) -> None:
+        self._agent = agent
+        self._worker = worker
+        self._broker = broker
+        self._budget = budget
+        self._failures = 0
+        self._failing_since = 0.0
+
+    def rest(self) -> None:
+        """Reset the count of failures, after a tick has succeeded."""
+        self._failures = 0
+
+    def tick(self, trouble: str) -> ExitProcess | None:
+        """Do the minimum in place of a tick that failed with `trouble`. Return the request to exit, if there is one."""
+        self._failures += 1
+        self._failing_since = time.monotonic() if self._failures == 1 else self._failing_since
+        broker_runs = self._broker.pid is not None
+        if self._budget.has_begun:
+            return self._stop(broker_runs)
+        if self._failures >= FAILURES_MAX:
+            self._give_up()
+        self._agent.continue_without_decision(trouble, broker_runs)
+        if not broker_runs and time.monotonic() - self._failing_since > BROKERLESS_SECONDS:
+            return ExitProcess(ExitCode.TRY_AGAIN, f"no broker runs and none can be started: {trouble}")
+        return None
+
+    def _stop(self, broker_runs: bool) -> ExitProcess | None:
+        """Take the next step of a requested stop: signal the broker, and exit once it has ended or time is up."""
+        if not broker_runs:
+            self._worker.submit(Leave(final=True))
+            return ExitProcess(ExitCode.OK, "stopped on request")
+        if not self._agent.memory.stop_signalled:
+            self._agent.memory.stop_signalled = True
+            self._worker.submit(Leave(final=False))
+            self._agent.memory.broker_stops += 1
+            self._broker.terminate()
+        elif self._budget.share(KILL_SECONDS) < KILL_SECONDS:
+            return ExitProcess(ExitCode.OK, "stopped on request; the broker did not exit in time and is killed")
+        return None
+
+    def _give_up(self) -> None:
+        """Release the lease and the claim, so that another member can act for the cluster or found it.
+
+        A founder must not run without its claim, so its broker is killed unless the founding was already committed.
+        """
+        reason = "its supervisor cannot decide anything now"
+        self._worker.submit(ReleaseLease(reason))
+        self._worker.submit(AbandonClaim(reason))
+        view = self._worker.reading().view
+        marker = self._agent.marker
+        committed_ids = {self._agent.memory.seen_cluster_id, view.record.cluster_id if view and view.record else None}
+        if marker is not None and marker.stage is Stage.FOUNDING and marker.cluster_id not in committed_ids:
+            self._broker.kill()
 
 
 class Supervisor:

@@ -5,13 +5,20 @@ cannot exhaust the process. Each connection carries one request. The server send
 version number.
 
 A *listener* here is a client that keeps its connection open to read the `/events` stream.
+
+`deliver` finds out from the TCP connection whether a response has reached its client. A write proves nothing: it also
+succeeds if the client has given up, or if the network loses the response.
 """
 
+import fcntl
 import re
+import select
 import socket
 import sys
+import termios
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Lock
@@ -21,7 +28,6 @@ from rmqcluster.base.config.parse import is_ip_address
 from rmqcluster.base.config.tls_context import ReloadingContext
 from rmqcluster.base.process.reserve import VITAL_PORTIONS, Reserve
 from rmqcluster.cluster.core.admission import AGENT_REQUEST
-from rmqcluster.supervisor.api import receipt
 from rmqcluster.supervisor.api.answers import TEXT, Answer, Request, not_now
 
 REQUEST_SECONDS = 5.0  # how long a connection may last, unless it is a listener's
@@ -33,6 +39,8 @@ CONNECTIONS_MAX = 8
 LISTENERS_MAX = 32  # listeners do not count towards `CONNECTIONS_MAX`
 LOCAL = ("127.0.0.1", "::1", "::ffff:127.0.0.1")
 BUFFER_BYTES = 64 * 1024  # the send buffer of a listener's socket, which limits how much it can leave unread
+
+CLOSE_SECONDS = 1.0  # a proxy that has its response closes at once, and one that times out does so later than this
 
 
 class Connections:
@@ -214,7 +222,7 @@ class Handler(BaseHTTPRequestHandler):
         answer = self.server.respond(Request(self.command, path, query, headers, str(self.client_address[0])))
         if answer.on_received is None:
             self._send(answer)
-        elif receipt.deliver(self.connection, lambda: self._send(answer)):
+        elif deliver(self.connection, lambda: self._send(answer)):
             answer.on_received()
 
     def _malformed(self) -> Answer | None:
@@ -263,3 +271,23 @@ class Handler(BaseHTTPRequestHandler):
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the name is the base class's
         """Log nothing, because health checks would fill the log, and the text of a request is untrusted."""
+
+
+def deliver(connection: socket.socket, send: Callable[[], None]) -> bool:
+    """Call `send`, and tell whether the client received the response while it was still waiting for it."""
+    was_waiting = not _closes_within(connection, 0.0)
+    with suppress(ConnectionError):  # A proxy needs only the status line, and may close before the body is written.
+        send()
+    return was_waiting and (_closes_within(connection, CLOSE_SECONDS) or _is_all_acknowledged(connection))
+
+
+def _closes_within(connection: socket.socket, seconds: float) -> bool:
+    poller = select.poll()
+    poller.register(connection, select.POLLRDHUP)
+    return bool(poller.poll(1000 * seconds))
+
+
+def _is_all_acknowledged(connection: socket.socket) -> bool:
+    """Tell whether the client's host has acknowledged every byte, so that the send queue is empty."""
+    zero = bytes(4)
+    return fcntl.ioctl(connection, termios.TIOCOUTQ, zero) == zero

@@ -9,13 +9,13 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from rmqcluster import __version__
-from rmqcluster.cluster.core.certificates import WARNING_DAYS
 from rmqcluster.cluster.core.disk import DiskState
 from rmqcluster.cluster.core.links import Link
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.facts import leaderless, short, stalled
 from rmqcluster.cluster.core.records import SET_ASIDE, Counted, Snapshot
+from rmqcluster.cluster.core.risks import WARNING_DAYS
 from rmqcluster.cluster.core.workload.report import WarningKind, WorkloadReport
 from rmqcluster.cluster.status.model import MemberStatus, Status, Verdict
 from rmqcluster.cluster.status.warnings import gaps

@@ -2,10 +2,14 @@
 
 A member cannot look into the task database itself, because it has no password for PostgreSQL. Commands and supervisors
 both use this module, so they reach the same conclusion. The *leader* is the scheduler that currently dispatches tasks.
+
+`postgres_word` checks whether PostgreSQL accepts connections, without a driver or a password. It sends the startup
+message of PostgreSQL's wire protocol, and looks only at the first reply.
 """
 
 import http.client
 import math
+import struct
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -14,10 +18,9 @@ from dataclasses import replace
 from typing import Any
 
 from rmqcluster.base.strict_json import parse_json
-from rmqcluster.base.timed_http import TimedConnection, ask, resolved
+from rmqcluster.base.timed_http import TimedConnection, ask, connect, resolved
 from rmqcluster.cluster.core.model import StoreView
-from rmqcluster.cluster.core.task_health import HEALTHY, SchedulerReport, TaskHealth, TaskState
-from rmqcluster.supervisor.api.postgres import postgres_word
+from rmqcluster.cluster.core.task_health import HEALTHY, NOT_CONFIGURED, SchedulerReport, TaskHealth, TaskState
 
 Address = tuple[str, int]
 # The names of the services in compose.tasks.yml. Swarm resolves a service's name only while one of its containers
@@ -33,6 +36,13 @@ WITHOUT_TASKS_SECONDS = 30.0  # between two readings, if the cluster seems to ha
 # A fault is notified once it has lasted this long. That has to be less than a minute, or a restarted member would
 # send an all-clear before it counts a fault that still exists.
 NOTIFY_AFTER_SECONDS = 40.0
+
+POSTGRES_USER = b"user\0rmqcluster\0\0"
+POSTGRES_STARTUP = (
+    struct.pack("!ii", 8 + len(POSTGRES_USER), 3 << 16) + POSTGRES_USER
+)  # the message's length, protocol version 3.0, and the user
+POSTGRES_NOT_NOW = b"C57P03\0"  # the error code cannot_connect_now: the server is starting, recovering or stopping
+POSTGRES_SECONDS = 2.0
 
 
 def read_task_health(scheduler: Address | None, environ: Mapping[str, str]) -> TaskHealth:
@@ -155,3 +165,26 @@ class TaskWatch:
         # Read often at first: whether tasks are deployed is recorded in Redis, which may not have been read yet.
         is_starting = self._readings * READ_SECONDS < WITHOUT_TASKS_SECONDS
         return READ_SECONDS if self.health.report or self.health.has_fault or is_starting else WITHOUT_TASKS_SECONDS
+
+
+def postgres_word(environ: Mapping[str, str]) -> str:
+    """Probe the server at POSTGRES_HOST and POSTGRES_PORT, and return a short description of its state.
+
+    That is "healthy", "not configured" if POSTGRES_HOST is not set, or what is wrong.
+    """
+    host = environ.get("POSTGRES_HOST", "")
+    port = environ.get("POSTGRES_PORT", "") or "5432"
+    if not host:
+        return NOT_CONFIGURED
+    if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
+        return "unknown (POSTGRES_PORT is not a port)"
+    try:
+        with connect(host, int(port), POSTGRES_SECONDS) as connection:
+            connection.sendall(POSTGRES_STARTUP)
+            answer = connection.recv(1024)
+    except OSError as error:
+        return f"unreachable ({error})"
+    if POSTGRES_NOT_NOW in answer:
+        return "starting"
+    # A request to authenticate (R) and any other error (E), such as an unknown user, both show a working server.
+    return HEALTHY if answer[:1] in (b"R", b"E") else "unhealthy (it does not speak PostgreSQL's protocol)"

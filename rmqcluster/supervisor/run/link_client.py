@@ -10,8 +10,7 @@ from rmqcluster.base.config.reader_key import reader_login
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.timed_http import Timed, resolved
 from rmqcluster.broker.admin.life import NOT_ASKED
-from rmqcluster.cluster.core.link_measures import Round
-from rmqcluster.cluster.core.links import LINKS_PATH
+from rmqcluster.cluster.core.links import LINKS_PATH, Round
 from rmqcluster.cluster.store import codec, link_reports
 from rmqcluster.cluster.store.fields import Malformed
 from rmqcluster.supervisor.agent.link_watch import AgedReports

@@ -37,9 +37,9 @@ from rmqcluster.base.config.host_settings import handed_over
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.process.children import Child, Children
-from rmqcluster.base.process.heap import share_heap
 from rmqcluster.base.process.interpreter import Interpreter
 from rmqcluster.base.process.lock import DirectoryLock
+from rmqcluster.base.process.memory import share_heap
 from rmqcluster.base.process.notify import NotifySocket, ServiceManager
 from rmqcluster.base.process.privileges import BROKER_USER, confine, step_down
 from rmqcluster.base.process.reserve import raise_limit
@@ -74,7 +74,6 @@ from rmqcluster.supervisor.agent.agent import Agent
 from rmqcluster.supervisor.agent.budget import StopBudget
 from rmqcluster.supervisor.agent.disk_probe import DiskProbe
 from rmqcluster.supervisor.agent.file_watch import FileWatch
-from rmqcluster.supervisor.agent.janitor_watch import JanitorWatch
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.keeper import Keeper, finisher, forwarder, heir
 from rmqcluster.supervisor.agent.login_watch import LoginWatch
@@ -85,7 +84,7 @@ from rmqcluster.supervisor.agent.supervisor import Supervisor
 from rmqcluster.supervisor.agent.threads import LongActRunner, Stepper
 from rmqcluster.supervisor.agent.timed_volume import TimedVolume
 from rmqcluster.supervisor.agent.watcher import LISTEN_SECONDS, ExpiryWatcher, Watcher
-from rmqcluster.supervisor.agent.watches import CertificateWatch, KhepriWatch, NameWatch
+from rmqcluster.supervisor.agent.watches import CertificateWatch, JanitorWatch, KhepriWatch, NameWatch
 from rmqcluster.supervisor.agent.workload_watch import WorkloadWatch
 from rmqcluster.supervisor.api.lookups import Ask, lookups, only_when_ready
 from rmqcluster.supervisor.api.server import ApiServer

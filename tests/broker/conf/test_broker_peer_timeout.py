@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.base.config.load import load
-from rmqcluster.broker.conf import tick_time
+from rmqcluster.broker.conf import failure_detector
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import written_in
 
@@ -45,4 +45,4 @@ def test_the_peer_timeout_reaches_the_sockets(tmp_path, given, milliseconds):
 )
 def test_the_tick_time_covers_the_grace_period(grace_seconds, operators, ours):
     given = written_in(Path("rabbitmq.conf"), f"net_ticktime = {operators}\n".encode() if operators else b"")
-    assert tick_time.generated(grace_seconds, given) == (f"net_ticktime = {ours}\n" if ours else "")
+    assert failure_detector.tick_time(grace_seconds, given) == (f"net_ticktime = {ours}\n" if ours else "")

@@ -20,7 +20,7 @@ from rmqcluster.broker.conf import distribution, review
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.endpoints import amqps_port
 from rmqcluster.broker.conf.env import tool_environment
-from rmqcluster.cluster.core.certificates import TlsState
+from rmqcluster.cluster.core.risks import TlsState
 from rmqcluster.deploy.pki import issuing, local
 from rmqcluster.deploy.pki.model import Leaf
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, ConfigurationError

@@ -91,7 +91,7 @@ def test_the_drift_is_corrected_as_announced(bench, run, monkeypatch, is_due, op
     monkeypatch.setattr(provision.planning, "discards", lambda *_: ([], []))
     monkeypatch.setattr(provision.planning, "may_fill", lambda *_: False)
     monkeypatch.setattr(provision.planning, "disconnections", lambda *_: ())
-    monkeypatch.setattr("rmqcluster.operate.definitions.applying.apply", apply)
+    monkeypatch.setattr("rmqcluster.operate.definitions.provisioning.apply_definitions", apply)
     monkeypatch.setattr("sys.stdin", io.StringIO(answers))
     code, _, shown = run("provision", *options.split())
 

@@ -4,8 +4,7 @@ import random
 
 import pytest
 
-from rmqcluster.cluster.core.link_measures import ROUNDS_KEPT, Round, judge
-from rmqcluster.cluster.core.links import FaultKind
+from rmqcluster.cluster.core.links import ROUNDS_KEPT, FaultKind, Round, judge_rounds
 
 GOOD = Round(16, 16, 0.001, 0.001)
 SILENT = Round(16, 0)
@@ -16,7 +15,7 @@ def faults_after(rounds, *, brokers_talk=False):
     faults = [""]
     for count in range(1, len(rounds) + 1):
         kept = rounds[max(0, count - ROUNDS_KEPT) : count]
-        faults.append(judge("b", 1, kept, had_fault=bool(faults[-1]), brokers_talk=brokers_talk).fault)
+        faults.append(judge_rounds("b", 1, kept, had_fault=bool(faults[-1]), brokers_talk=brokers_talk).fault)
     return faults[1:]
 
 

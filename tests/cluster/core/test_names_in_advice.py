@@ -10,8 +10,7 @@ from rmqcluster.base.commands import Advice, ToolCommand, shell_word, with_names
 from rmqcluster.base.steps import LineKind, split_steps, step_lines, steps
 from rmqcluster.base.wrapping import wrapped
 from rmqcluster.cluster.core.queues.notes import in_words
-from rmqcluster.cluster.core.remark_parts import read_note
-from rmqcluster.cluster.core.remarks import QueueNote
+from rmqcluster.cluster.core.remarks import QueueNote, read_note
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.operate import status_sources
 from tests.support.builders.failure_cases import CASES, M1, M4, said

@@ -5,8 +5,8 @@ from dataclasses import asdict, replace
 
 import pytest
 
-from rmqcluster.cluster.core.certificates import TlsState
 from rmqcluster.cluster.core.logins import AMQPS, LoginCheck, LoginOutcome
+from rmqcluster.cluster.core.risks import TlsState
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.status.text import status_text
 from rmqcluster.cluster.store import fields

@@ -6,9 +6,8 @@ from dataclasses import asdict, replace
 import pytest
 
 from rmqcluster.base.config.settings import Secret, Settings
-from rmqcluster.cluster.core.certificates import TlsState, is_near_end
 from rmqcluster.cluster.core.model import Policy
-from rmqcluster.cluster.core.risks import LastBackup, RiskKind
+from rmqcluster.cluster.core.risks import LastBackup, RiskKind, TlsState, is_near_end
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.store import fields
 from rmqcluster.operate import doctor_checks, status_sources

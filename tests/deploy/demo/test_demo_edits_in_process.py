@@ -13,7 +13,7 @@ from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.deploy.rollout.results import document, last_words
 from rmqcluster.errors import Busy, ExitCode
 from rmqcluster.operate.definitions import planning, provisioning
-from rmqcluster.operate.definitions.applying import Agreed
+from rmqcluster.operate.definitions.provisioning import Agreed
 from tests.deploy.demo.platform_rig import rig  # noqa: F401
 
 
@@ -50,7 +50,7 @@ def cluster(monkeypatch):
     fake.apply.return_value = Mock(interrupted=False, exit_code=ExitCode.OK, as_json=dict)
     monkeypatch.setattr(provisioning, "Session", Mock())
     monkeypatch.setattr(provisioning, "planning", fake)
-    monkeypatch.setattr(provisioning.applying, "apply", fake.apply)
+    monkeypatch.setattr(provisioning, "apply_definitions", fake.apply)
     return fake
 
 

@@ -20,9 +20,9 @@ from rmqcluster.errors import BrokerUnavailable, OperationRefused
 from rmqcluster.operate.transfer import export_format, link, reading
 from rmqcluster.operate.transfer.content import FIELD_TYPES, RawMessage, join_field, join_properties, without_headers
 from rmqcluster.operate.transfer.export_format import first_line, message_line, read_export
-from rmqcluster.operate.transfer.limits import drop_limits
 from rmqcluster.operate.transfer.link import Arrival
 from rmqcluster.operate.transfer.reading import QueueReader
+from rmqcluster.operate.transfer.traits import drop_limits
 from tests.operate.transfer.transfer_rig import ODD, essence
 
 FIRST = first_line("/", "q")

@@ -9,7 +9,12 @@ from rmqcluster.base.config.policy import Removal
 from rmqcluster.cluster.core.model import Purpose
 from rmqcluster.cluster.core.queues.temporary import JanitorNote
 from rmqcluster.errors import CommandFailed
-from rmqcluster.supervisor.agent.janitor_watch import FOLLOW_UP_SECONDS, RENEW_SECONDS, RETRY_SECONDS, JanitorWatch
+from rmqcluster.supervisor.agent.watches import (
+    JANITOR_FOLLOW_UP_SECONDS,
+    JANITOR_RENEW_SECONDS,
+    JANITOR_RETRY_SECONDS,
+    JanitorWatch,
+)
 from tests.support.builders.rule_builder import DATA, READY, STARTING, TOGETHER, broker, committed, observe
 
 
@@ -81,7 +86,7 @@ def test_a_failure_is_reported_once_and_retried():
     )
     watch.follow(serving())
 
-    assert [watch.step() for _ in range(3)] == [RETRY_SECONDS, RETRY_SECONDS, RENEW_SECONDS]
+    assert [watch.step() for _ in range(3)] == [JANITOR_RETRY_SECONDS, JANITOR_RETRY_SECONDS, JANITOR_RENEW_SECONDS]
     journal.say.assert_called_once()
 
 
@@ -93,7 +98,10 @@ def test_each_note_reaches_the_history_once_soon_after_a_loss():
     watch.follow(o)
     watch.follow(replace(o, view=replace(o.view, running=o.view.running - {max(o.view.running)})))
     notes.append(JanitorNote(7, "cleanup", "removed 2"))
-    assert [watch.step() for _ in range(len(FOLLOW_UP_SECONDS) + 1)] == [*FOLLOW_UP_SECONDS, RENEW_SECONDS]
+    assert [watch.step() for _ in range(len(JANITOR_FOLLOW_UP_SECONDS) + 1)] == [
+        *JANITOR_FOLLOW_UP_SECONDS,
+        JANITOR_RENEW_SECONDS,
+    ]
 
     watch.follow(replace(o, broker=replace(o.broker, since=o.broker.since + 1)))
     notes[:] = [JanitorNote(1, "trouble", "of the next boot")]

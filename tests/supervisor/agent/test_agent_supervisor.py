@@ -18,7 +18,7 @@ from rmqcluster.base.process.signals import Wakeup
 from rmqcluster.cluster.core.actions import AbandonClaim, ExitProcess, Leave, ReleaseLease
 from rmqcluster.cluster.core.model import Exit, Marker, Record, Stage, StoreView
 from rmqcluster.errors import CommandFailed, ConfigurationError, ExitCode, IdentityRefused
-from rmqcluster.supervisor.agent import fallback
+from rmqcluster.supervisor.agent import supervisor
 from rmqcluster.supervisor.agent.budget import RESERVE_SECONDS, SHARE_SECONDS_MIN, StopBudget
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.memory import Memory
@@ -349,7 +349,7 @@ def test_a_bug_now_and_then_gives_nothing_up(bench: Bench) -> None:
 
 def test_without_a_broker_nothing_is_lost_by_another_start(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """A supervisor that can neither decide nor protect a broker ends after a while, and is started again."""
-    monkeypatch.setattr(fallback, "BROKERLESS_SECONDS", 0.3)
+    monkeypatch.setattr(supervisor, "BROKERLESS_SECONDS", 0.3)
     always(bench, 0, stop)
 
     assert bench.supervisor.run() == ExitCode.TRY_AGAIN

@@ -5,8 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from rmqcluster.cluster.core.link_measures import Round
-from rmqcluster.cluster.core.links import FaultKind
+from rmqcluster.cluster.core.links import FaultKind, Round
 from rmqcluster.supervisor.agent.link_watch import LinkWatch
 from tests.support.builders.link_builder import PORT, reports, with_links
 from tests.support.builders.rule_builder import NOW, SEES_NOBODY, TOGETHER, A, B, C, committed, member

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.cluster.core.link_measures import STALLING_PERCENT
+from rmqcluster.cluster.core.links import STALLING_PERCENT
 from rmqcluster.supervisor.agent.stall_watch import STEP_SECONDS, StallWatch
 
 

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from rmqcluster.supervisor.api import receipt
+from rmqcluster.supervisor.api import http_server
 
 
 @pytest.fixture
@@ -21,15 +21,15 @@ def test_a_client_that_has_left_receives_nothing(ends):
     server, client = ends
     client.close()
     assert server.recv(1) == b""
-    assert not receipt.deliver(server, lambda: server.sendall(b"410"))
+    assert not http_server.deliver(server, lambda: server.sendall(b"410"))
 
 
 def test_a_client_that_is_slow_to_close_has_received_what_its_host_acknowledged(ends):
     server, _ = ends
-    assert receipt.deliver(server, lambda: server.sendall(b"410"))
+    assert http_server.deliver(server, lambda: server.sendall(b"410"))
 
 
 def test_a_response_that_is_stuck_on_its_way_is_not_received(ends, monkeypatch):
-    monkeypatch.setattr(receipt, "CLOSE_SECONDS", 0.0)
+    monkeypatch.setattr(http_server, "CLOSE_SECONDS", 0.0)
     server, _ = ends
-    assert not receipt.deliver(server, lambda: server.send(bytes(16_000_000), socket.MSG_DONTWAIT))
+    assert not http_server.deliver(server, lambda: server.send(bytes(16_000_000), socket.MSG_DONTWAIT))

@@ -14,7 +14,7 @@ from rmqcluster.supervisor.api.answers import Answer, Request
 from rmqcluster.supervisor.api.document import status_of
 from rmqcluster.supervisor.api.monitor import MonitorApi
 from rmqcluster.supervisor.api.openapi import schema
-from rmqcluster.supervisor.api.page.charts import gauge_chart
+from rmqcluster.supervisor.api.page.workload import gauge_chart
 from rmqcluster.supervisor.api.routes import ROUTES, answer, answer_after_login
 from rmqcluster.supervisor.api.server import ApiServer
 from tests.support.builders.scenes import NOW, TOKEN, context, settings, snapshot

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from rmqcluster.cluster.core.queues.facts import GAP_SECONDS, CopyProgress, QueueFacts, QueueReport, ReplicaName
-from rmqcluster.cluster.core.queues.pacing import LARGE_COPY_BYTES, SMALL_BYTES, TURN_BYTES
+from rmqcluster.cluster.core.queues.growth import LARGE_COPY_BYTES, SMALL_BYTES, TURN_BYTES
 from rmqcluster.cluster.core.queues.room import replica_size
 
 HUNG_SECONDS = 60.0  # A copy that stands still for this long gives up its turn, and may count as stuck.

@@ -4,16 +4,44 @@ A queue's *target* is how many replicas it should have, and `default` is the tar
 stream that declares none gets one on every member, so that clients can read it through each. Without a declared target,
 three replicas are *redundancy*, and any beyond them are *extra*. A replica is *withheld* if no member is known to have
 disk space for it. A queue that RabbitMQ reconciles itself gets no replicas here.
+
+`CopyTurns` decides which new replicas may begin their copy now, and which wait for their turn. Each copy takes memory
+on the member that receives it, and copies that share a link or a disk finish no sooner for running together. So a
+member receives large queues one after the other.
 """
 
 from collections import Counter
 from dataclasses import dataclass
 
 from rmqcluster.cluster.core.queues.facts import Growth, QueueFacts, QueueKind, QueueReport, cache_last, strays, target
-from rmqcluster.cluster.core.queues.pacing import CopyTurns
 from rmqcluster.cluster.core.queues.room import DiskRoom, Withheld, replica_size
 
+SMALL_BYTES = 2**20  # A queue below this size never waits, and its copy is over too soon to be followed.
+LARGE_COPY_BYTES = 16 * 2**20  # A copy of this size is more than the lag of a busy queue.
+# The next copy begins once a member has less than this left to receive, so that it is not idle between two.
+TURN_BYTES = 128 * 2**20
+
 REDUNDANT_COUNT = 3  # so many replicas survive the loss of a member
+
+
+class CopyTurns:
+    """Keeps account of what each member has yet to receive while one plan is made. Ask for small queues first."""
+
+    def __init__(self, report: QueueReport) -> None:
+        self._arriving = Counter({node: progress.arriving_bytes for node, progress in report.copies.items()})
+
+    def is_free(self, node: str) -> bool:
+        """Tell whether `node` can receive another large queue now."""
+        return self._arriving[node] < TURN_BYTES
+
+    def take(self, node: str, size_bytes: int) -> bool:
+        """Tell whether a copy of this size to `node` may begin now, and count it if so."""
+        if size_bytes < SMALL_BYTES:
+            return True
+        if not self.is_free(node):
+            return False
+        self._arriving[node] += size_bytes
+        return True
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +62,7 @@ def plan(report: QueueReport, running: frozenset[str], default: int = 3) -> Grow
     goes to redundancy first, and to small queues before large ones. A queue then gets its extra replicas one at a
     time, because each may count towards its majority at once, and RabbitMQ may refuse another while one lags.
 
-    Large queues wait for their turn, as `pacing.py` decides. Their disk space is reserved meanwhile.
+    Large queues wait for their turn, as `CopyTurns` decides. Their disk space is reserved meanwhile.
     """
     candidates = running & report.members
     room = DiskRoom(report)

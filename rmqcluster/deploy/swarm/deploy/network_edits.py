@@ -13,7 +13,7 @@ from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.compose.stack_label import NOT_SET, ServiceChange
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import STACK_LABEL, NetworkGuest
-from rmqcluster.deploy.swarm.project.network_wiring import MTU_OPTION
+from rmqcluster.deploy.swarm.project.wiring import MTU_OPTION
 
 # Swarm chooses these itself, unless the stack file does.
 _ALLOCATED = ("ipam.config", "driver_opts.com.docker.network.driver.overlay.vxlanid_list", f"labels.{STACK_LABEL}")

@@ -45,13 +45,13 @@ from rmqcluster.deploy.swarm.facts import (
 )
 from rmqcluster.deploy.swarm.project import (
     environment,
-    network_wiring,
     protocol_wiring,
     proxy_wiring,
     publishing,
     tls_wiring,
     unused_settings,
     volume_lock,
+    wiring,
     worker_wiring,
 )
 from rmqcluster.deploy.swarm.project.tls_stages import TlsSetup
@@ -265,7 +265,7 @@ class Project:
         if self.tls:
             tls_wiring.wire(wired, self.tls)
         volume_lock.wire(wired)
-        network_wiring.wire(wired)
+        wiring.wire_networks(wired)
         if problems := list(stack_rules.problems(stack, self.stack)):
             raise ConfigurationError("\n".join(f"{self.directory / COMPOSE}: {problem}" for problem in problems))
         stack_contents.name_all(stack, self.directory, self.stack)

@@ -15,6 +15,7 @@ from rmqcluster.base.config import parse, table
 from rmqcluster.base.config.accounts import accounts_in, general
 from rmqcluster.base.config.settings import Rights, Setting
 from rmqcluster.base.text import printable
+from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.compose.interpolation import Filled
 from rmqcluster.deploy.swarm.compose.stack_file import Stack, brokers, role, sources
 from rmqcluster.deploy.swarm.compose.stack_label import with_login_in_health_check
@@ -26,6 +27,11 @@ ADVERTISED_PORT = table.ADVERTISED_STREAM_PORT.name
 APP_PASS = "POSTGRES_APP_PASS"  # noqa: S105 - a variable
 NOTIFY_CA_KEY = "rmqcluster_notify_ca"
 _URL_HOST = re.compile(r"[\w+]+://(?:[^/]*@)?(\[[^]]*\]|[^:/?,]*)")
+
+MTU_SETTING = "NETWORK_MTU"
+# Its value is the largest IP packet that passes between the hosts. Docker subtracts the overlay's headers itself.
+MTU_OPTION = "com.docker.network.driver.mtu"
+_parse_mtu = parse.whole_number(576, 65535)
 
 
 def given(variables: Mapping[str, str], name: str, parser: parse.Parser[Any], default: Any = None) -> Any:
@@ -310,3 +316,19 @@ class Wiring:
         if key not in sources(service, "secrets"):
             service["secrets"] = [*service.get("secrets", ()), key]
             service["environment"].setdefault(f"{setting or variable}_FILE", f"/run/secrets/{key}")
+
+
+def wire_networks(wired: Wiring) -> None:
+    """Set the MTU of each overlay network that the stack creates. Without the setting, nothing changes."""
+    mtu = given(wired.variables, MTU_SETTING, _parse_mtu)
+    if mtu is None:
+        return
+    for key, declaration in stack_file.used_networks(wired.stack).items():
+        if declaration.get("external"):
+            wired.warnings.append(
+                f"{MTU_SETTING}: not used for the external network {declaration.get('name', key)}. "
+                f"Create that with --opt {MTU_OPTION}={mtu}"
+            )
+        elif declaration.get("driver", "overlay") == "overlay":
+            options = {**declaration.get("driver_opts", {}), MTU_OPTION: str(mtu)}
+            wired.stack["networks"][key] = {**declaration, "driver_opts": options}

@@ -8,8 +8,8 @@ from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.deploy.platform import Probe
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import NetworkGuest
-from rmqcluster.deploy.swarm.project.network_wiring import MTU_OPTION
 from rmqcluster.deploy.swarm.project.wanted import Project
+from rmqcluster.deploy.swarm.project.wiring import MTU_OPTION
 from rmqcluster.errors import ConfigurationError, OperationRefused
 from tests.deploy.swarm.deploy.rollout_rig import operator, swarm  # noqa: F401 - fixtures
 from tests.deploy.swarm.stack_fakes import node
