@@ -96,12 +96,28 @@ def release_connections() -> None:
 def open_connections() -> list[str]:
     """Return the remote addresses of this process's connected stream sockets, such as "10.0.0.5 port 5432".
 
-    Callers use this to find connections that an application's imports have left open, and that forks would share.
-
-    Sharing a datagram socket between forks does no harm, so those are left out.
+    Callers use this to find connections that an application's imports have left open.
     """
+    return sorted(set(_peers().values()))
+
+
+def cut_connections() -> None:
+    """Close the connected stream sockets, because one fork could read the reply that was meant for another.
+
+    Their descriptors stay in use, for a socket whose other end is closed. So to their owners it looks as if the server
+    had hung up, and most libraries connect again.
+    """
+    for descriptor in _peers():
+        dead, other_end = socket.socketpair()
+        with dead, other_end:
+            dead.setblocking(os.get_blocking(descriptor))
+            os.dup2(dead.fileno(), descriptor, inheritable=False)
+
+
+def _peers() -> dict[int, str]:
+    """Return the remote address of each connected stream socket by its descriptor. Forks can share a datagram one."""
     gc.collect()  # closes the sockets that nothing refers to any more
-    peers = set()
+    peers = {}
     for name in os.listdir("/proc/self/fd" if sys.platform == "linux" else "/dev/fd"):  # noqa: PTH208 - only the names
         with suppress(OSError):  # the descriptor is not a socket, or is not connected
             was_blocking = os.get_blocking(int(name))
@@ -109,14 +125,14 @@ def open_connections() -> list[str]:
             try:
                 # Standard input, output and error may be sockets too, but are not the application's connections.
                 if int(name) > 2 and sock.type == socket.SOCK_STREAM and (peer := sock.getpeername()):
-                    peers.add(f"{peer[0]} port {peer[1]}" if isinstance(peer, tuple) else ascii(peer))
+                    peers[int(name)] = f"{peer[0]} port {peer[1]}" if isinstance(peer, tuple) else ascii(peer)
             finally:
                 # Wrapping the descriptor has made it non-blocking if a default timeout is set.
                 os.set_blocking(sock.detach(), was_blocking)
-    return sorted(peers)
+    return peers
 
 
 def warning_of(connections: Iterable[str]) -> str:
     """Return the warning that the application's imports have left these connections open."""
     advice = "connect in the function or under @on_process_start, or close them after use"
-    return f"the imports leave connections open ({', '.join(connections)}), which tasks would share; {advice}"
+    return f"the imports leave connections open ({', '.join(connections)}), which workers close; {advice}"

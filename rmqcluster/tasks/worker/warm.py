@@ -72,6 +72,8 @@ def main(descriptor: str, seconds: str, *modules: str) -> None:
     functions = _import(modules, float(seconds))
     threads = sys.modules["threading"].active_count() - 1 if "threading" in sys.modules else 0
     sockets = frameworks.open_connections()
+    if sockets:
+        frameworks.cut_connections()
     with open(answer, "wb") as file:  # noqa: PTH123 - a descriptor
         file.write(as_json({"functions": list(functions), "threads": threads, "sockets": sockets}, "the functions"))
     _prepare_for_forks(functions)

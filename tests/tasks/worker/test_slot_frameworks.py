@@ -131,6 +131,24 @@ def test_engines_that_were_used_at_import_work_in_every_process(server, caplog):
 
 
 @pytest.mark.ci
+def test_no_task_reads_anothers_reply_from_a_connection_of_the_imports():
+    source = """
+import socket
+KEPT = socket.create_connection(("127.0.0.1", int(os.environ["PORT"])))
+@task
+def plain():
+    return KEPT.recv(100).decode()
+"""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        running(source, PORT=str(listener.getsockname()[1])) as caller,
+        listener.accept()[0] as connection,
+    ):
+        connection.sendall(b"the reply to a task that was killed")
+        assert caller.value("plain") == ""
+
+
+@pytest.mark.ci
 def test_a_connection_that_stays_open_is_warned_of(caplog):
     """By the worker, and by the command that deploying runs. Django is not loaded for an application without it."""
     source = """
