@@ -18,7 +18,7 @@ STARTING = 0, "submitted"  # the rule and the reason in the first line of every 
 SIDE_TABLES = (
     *("task_origin", "definition_extension", "worker_extension", "reservation"),
     *("worker_ability", "task_wait", "attempt_log"),
-    "task_unique_key",
+    *("task_unique_key", "task_hold"),
 )
 CREATE_SIDE_TABLES = """
 -- `known`: the cluster had no database before this one, or the operator has restored or accepted it. One that
@@ -80,6 +80,10 @@ create table if not exists task_unique_key (  -- applications write it
 );
 create unique index if not exists task_unique_key_held on task_unique_key (definition, key) where is_held;
 create index if not exists task_unique_key_at on task_unique_key (at);
+create table if not exists task_hold (  -- when a task was due before a restore held it
+    task uuid primary key,
+    ready_at timestamptz not null
+);
 """
 # The workers with their extensions. A leader of 0.1.0 updates only `worker`, so an extension counts only if it
 # comes from the same report.

@@ -1,4 +1,4 @@
-"""Selects tasks by their definition's name, their state and their age, and cancels or retries the selected ones.
+"""Selects tasks by their definition's name, their state and their age, and cancels, retries or releases them.
 
 Selecting and changing are separate, so that a command can show the numbers and ask first. An *obstacle* is the code of
 a reason to leave a matching task out, like `already_retried`. The functions that return `Steps` are generators, which
@@ -13,11 +13,13 @@ from typing import Any
 
 from rmqcluster.base.amounts import plural
 from rmqcluster.base.text import printable
-from rmqcluster.errors import WrongArgument
+from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.storage import catalog, records, unique_keys
 from rmqcluster.tasks.storage.compatibility import query
+from rmqcluster.tasks.storage.database import audit_line
+from rmqcluster.tasks.storage.holds import IS_HELD, RELEASE
 from rmqcluster.tasks.storage.records import HAS_DEFINITION, WAS_RETRIED
 from rmqcluster.tasks.storage.schema import WAKE
 from rmqcluster.tasks.storage.steps import Statement, Steps
@@ -26,9 +28,10 @@ AT_ONCE = 500  # tasks in one transaction; a retry copies up to 1 MiB for each
 CANCELLABLE = (State.WAITING, State.DISPATCHED, State.RUNNING)
 RETRYABLE = (State.FAILED, State.CANCELLED, State.EXPIRED)
 
-_MATCHES = """
+_MATCHES = f"""
     (%(names)s::text[] is null or definition = any(%(names)s))
     and (%(states)s::text[] is null or state = any(%(states)s))
+    and (not %(is_held)s or {IS_HELD})
     and (%(older_than)s::interval is null or submitted_at < now() - %(older_than)s::interval)
     and (%(newer_than)s::interval is null or submitted_at >= now() - %(newer_than)s::interval)"""
 _NEWEST = f"""
@@ -60,10 +63,11 @@ class TaskFilter:
     states: Sequence[str] = ()
     older_than: timedelta | None = None
     newer_than: timedelta | None = None
+    is_held: bool = False  # only those that a restore has held; see `holds`
 
     @property
     def is_empty(self) -> bool:
-        return not (self.names or self.states) and self.older_than is None and self.newer_than is None
+        return not (self.names or self.states or self.is_held) and self.older_than is None and self.newer_than is None
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +113,33 @@ def to_retry(wanted: TaskFilter) -> Steps[SelectedTasks]:
     )
 
 
+def to_release(wanted: TaskFilter) -> Steps[SelectedTasks]:
+    """Select the matching tasks that a restore has held."""
+    _check_states(wanted, [State.WAITING], "released")
+    wanted = replace(wanted, is_held=True)
+    return _selected(wanted, (yield from _matching(wanted, "null")))
+
+
+def held(task: str) -> Steps[SelectedTasks]:
+    """Select the task with this id, or this beginning of one. Raises OperationRefused unless a restore has held it."""
+    row = yield from records.find(task, f"id, definition, state, {IS_HELD} as is_held")
+    if not row.is_held:
+        raise OperationRefused(f"task {row.id.hex} is not held, so it cannot be released; it is {row.state}")
+    return SelectedTasks([row.id.hex], [row.state], {(row.definition, row.state): 1}, {})
+
+
+def release(selected: SelectedTasks, by: str) -> Steps[int]:
+    """Let those of the selected tasks run that are still held, and return how many those are."""
+
+    def let_go(ids: Sequence[str]) -> Steps[int]:
+        [row] = yield Statement(RELEASE, {"ids": list(ids), "by": printable(by, 200), "channel": WAKE})
+        return int(row.tasks)
+
+    if count := (yield from _change(selected.ids, let_go)):
+        yield audit_line(by, "released", f"{count} {plural(count, 'task')}")
+    return count
+
+
 def cancel(selected: SelectedTasks, by: str) -> Steps[int]:
     """Mark the selected tasks as to be cancelled by the leader, and return how many were marked."""
     values = {"states": list(selected.states), "by": printable(by, 200), "channel": WAKE}
@@ -143,8 +174,8 @@ def _checked_values(wanted: TaskFilter) -> Steps[dict[str, Any]]:
         raise WrongArgument(f"no task is older than {wanted.older_than} and newer than {wanted.newer_than}; swap them")
     for name in wanted.names:
         yield from catalog.definition(printable(name), or_deleted=True)
-    ages = {"older_than": wanted.older_than, "newer_than": wanted.newer_than}
-    return {"names": list(wanted.names) or None, "states": list(map(str, wanted.states)) or None, **ages}
+    others = {"older_than": wanted.older_than, "newer_than": wanted.newer_than, "is_held": wanted.is_held}
+    return {"names": list(wanted.names) or None, "states": list(map(str, wanted.states)) or None, **others}
 
 
 def _matching(wanted: TaskFilter, obstacle: str) -> Steps[list[Any]]:
