@@ -63,7 +63,20 @@ def call_of(result: Any) -> dict[str, Any]:
     task = result.task
     times = {"run_after": task.run_after, "enqueued_at": result.enqueued_at}
     call = {"args": result.args, "kwargs": result.kwargs, "priority": task.priority, "queue_name": task.queue_name}
-    return call | {key: moment.astimezone(UTC).isoformat() for key, moment in times.items() if moment is not None}
+    call |= {key: moment.astimezone(UTC).isoformat() for key, moment in times.items() if moment is not None}
+    return _without_subclasses(call)  # type: ignore[no-any-return]
+
+
+def _without_subclasses(value: Any) -> Any:
+    """Convert choices, safe strings and the like to their built-in types, since Django's tasks take any JSON."""
+    if isinstance(value, dict):
+        return {_without_subclasses(key): _without_subclasses(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_without_subclasses(item) for item in value]
+    for kind, converted in ((str, str.__str__), (int, int.__int__), (float, float.__float__)):
+        if isinstance(value, kind) and type(value) is not bool:
+            return converted(value)  # type: ignore[arg-type]
+    return value
 
 
 def result_of(task: Any, task_id: str, call: Mapping[str, Any]) -> Any:
@@ -136,7 +149,7 @@ def _runner(task: Any) -> Any:
 def _normalized(value: object) -> Any:
     """Return a task's result as plain JSON values. Raises `DoNotRetry` if that is impossible."""
     try:
-        return normalize_json(value)
+        return _without_subclasses(normalize_json(value))
     except (TypeError, ValueError) as error:
         raise DoNotRetry(f"the result of a Django task has to be JSON ({error}); convert it, as with str()") from error
 

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from rmqcluster.base.strict_json import parse_json
 from rmqcluster.django import calls
 from rmqcluster.django.framework import base, exceptions, project_time, update
 from rmqcluster.tasks import TaskFailed
 from rmqcluster.tasks.model import State
+from rmqcluster.tasks.protocol.values import value_of
 
 if TYPE_CHECKING:
     from rmqcluster.tasks import Tasks
@@ -84,7 +84,7 @@ def read(tasks: "Tasks", task_id: str) -> Any:
     update(result, status=status, errors=errors, worker_ids=workers, **times)
     update(result, enqueued_at=project_time(row["submitted_at"]))
     if state is State.SUCCEEDED:
-        update(result, _return_value=parse_json(row["result"]))
+        update(result, _return_value=value_of(row["result"]))
     return result
 
 
@@ -102,7 +102,7 @@ def _call_of(row: Mapping[str, Any]) -> Mapping[str, Any]:
     fails, and its errors say why.
     """
     try:
-        return dict(parse_json(row["payload"])["call"])
+        return dict(value_of(row["payload"])["call"])
     except (ValueError, TypeError, KeyError):
         return {}
 

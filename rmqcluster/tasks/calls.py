@@ -8,11 +8,9 @@ import getpass
 import inspect
 import os
 import socket
-import time
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
 from contextlib import suppress
-from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -22,8 +20,8 @@ from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, WithO
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION, Submission
 
 F = TypeVar("F", bound=Callable[..., Any])
-# The later options were added after programs could already have arguments with those names. So where such a name
-# is ambiguous in a call of `submit`, it goes to the function.
+# The later options were added after programs could already have arguments with those names. So where a
+# parameter has such a name, `submit` passes it to the function.
 FIRST_OPTIONS = ("key", "priority", "not_before", "deadline", "connection")
 LATER_OPTIONS = ("unique_key", "on_commit")
 OPTIONS = (*FIRST_OPTIONS, *LATER_OPTIONS)
@@ -84,12 +82,15 @@ def call_of_map(by: str, target: Any, iterables: Sequence[Iterable[Any]], given:
     callee = _unwrapped(target)
     function = callee.function
     positional = len(callee.args) + len(iterables)
-    _check_unambiguous(options, callee, positional)
+    _check_unambiguous(options, callee, positional, may_be_keywords=False)
     options = {**(callee.options or {}), **options}
     if any(options.get(name) is not None for name in KEYS):
         raise TypeError("a key belongs to one task, and map() makes many; use submit() for each")
     if len(lengths := {len(iterable) for iterable in iterables if isinstance(iterable, Sized)}) > 1:
-        _warn(f"map() stops after {min(lengths)} of {max(lengths)} items; give iterables of the same length")
+        raise ConfigurationError(
+            f"the iterables of map() have {min(lengths)} to {max(lengths)} items, so some would get no task; "
+            "give them the same length"
+        )
     payloads = (payload_of(function, (*callee.args, *row), callee.kwargs) for row in zip(*iterables, strict=False))
     return _call_of_function(function, by, options, positional)._replace(payloads=payloads)
 
@@ -127,18 +128,7 @@ def this_user() -> str:
 
 
 def _warn_of_times(options: Mapping[str, Any]) -> None:
-    """Warn of a `not_before` or `deadline` that probably does not mean what the caller intended.
-
-    A naive time is only warned of, not converted: PostgreSQL reads it in its own zone, which callers of `utcnow()` rely
-    on.
-    """
-    for name in ("not_before", "deadline"):
-        value = options.get(name)
-        if isinstance(value, datetime) and value.utcoffset() is None and _differs_from_utc(value):
-            _warn(
-                f"{name}= has no time zone, so it is read in PostgreSQL's (normally UTC), not in this machine's; "
-                "give one, as in datetime.now(UTC) + timedelta(hours=1)"
-            )
+    """Warn of a `deadline` that comes before `not_before`."""
     # Skip the check if either is missing, or if one is a timedelta and the other a time: comparing those would
     # need the server's clock.
     with suppress(KeyError, TypeError):
@@ -154,14 +144,6 @@ def _warn(text: str) -> None:
         frame = frame.f_back
         level += 1
     warnings.warn(text, RuntimeWarning, stacklevel=level)
-
-
-def _differs_from_utc(naive: datetime) -> bool:
-    """Tell whether this machine's time zone is offset from UTC at that time."""
-    try:
-        return bool(naive.astimezone().utcoffset())
-    except (OverflowError, ValueError, OSError):  # times like datetime.min and datetime.max cannot be converted
-        return bool(time.localtime().tm_gmtoff)
 
 
 def _name_and_payload(name: str, payload: Any = b"") -> tuple[str, Any]:
@@ -190,34 +172,28 @@ def _unwrapped(target: Any) -> _Callee:
 def _options_among(keywords: Mapping[str, Any], callee: _Callee, positional: int) -> dict[str, Any]:
     """Return those keywords of `submit` that are options of the task rather than arguments of its function.
 
-    One of `LATER_OPTIONS` counts as an argument wherever the function could be called with it. `positional` is the
+    One of `LATER_OPTIONS` counts as an argument if the function has a parameter of that name. `positional` is the
     number of arguments that were given by position.
     """
     options = {name: value for name, value in keywords.items() if name in OPTIONS}
     for name in sorted(options.keys() & LATER_OPTIONS):
-        parameter_names, takes_any_keyword = _parameters(callee.function)
-        if name in parameter_names[positional:] or name in callee.kwargs:
+        if name in _parameters(callee.function)[0][positional:] or name in callee.kwargs:
             del options[name]
-        elif takes_any_keyword and name not in parameter_names:
-            _warn(f"{_ambiguity(callee.function, name)}. It is taken as the argument")
-            del options[name]
-    _check_unambiguous(options, callee, positional)
+    _check_unambiguous(options, callee, positional, may_be_keywords=True)
     return options
 
 
-def _check_unambiguous(options: Mapping[str, Any], callee: _Callee, positional: int) -> None:
-    """Check that no option could also be meant as an argument that the function has not been given yet.
+def _check_unambiguous(options: Mapping[str, Any], callee: _Callee, positional: int, *, may_be_keywords: bool) -> None:
+    """Raise TypeError if an option could also be meant as an argument that the function has not been given yet.
 
-    Raises TypeError if the function has a parameter of that name, and warns if it only takes `**kwargs`.
+    `may_be_keywords` says that the call passes its other keywords to the function, which may take them as `**kwargs`.
     """
     if not options:
         return
     parameter_names, takes_any_keyword = _parameters(callee.function)
     for name in sorted(options.keys() - {*parameter_names[:positional], *callee.kwargs}):
-        if name in parameter_names:
+        if name in parameter_names or (takes_any_keyword and may_be_keywords):
             raise TypeError(_ambiguity(callee.function, name))
-        if takes_any_keyword:
-            _warn(f"{_ambiguity(callee.function, name)}. It is taken as the option")
 
 
 def _parameters(function: TaskFunction[..., Any]) -> tuple[list[str], bool]:

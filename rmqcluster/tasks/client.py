@@ -16,7 +16,7 @@ from rmqcluster.tasks import calls, explanation, transactions, waiting
 from rmqcluster.tasks.application.app_env import CONNECT_LATER
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.deploys import ProjectPlan
-from rmqcluster.tasks.errors import TaskFailed
+from rmqcluster.tasks.errors import DatabaseUnavailable, TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, TaskOutcome, result_of
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
 from rmqcluster.tasks.storage import catalog, deletion, origin, projects, records, roles, selection
@@ -25,7 +25,7 @@ from rmqcluster.tasks.storage.database import Connection, audit_line, configured
 from rmqcluster.tasks.storage.schema import ACCEPT
 from rmqcluster.tasks.storage.selection import SelectedTasks, TaskFilter
 from rmqcluster.tasks.storage.steps import Statement
-from rmqcluster.tasks.storage.submit import TaskBatch, batch_of, store, submit_all, submit_one
+from rmqcluster.tasks.storage.submit import TaskBatch, batch_of, check_readable, store, submit_all, submit_one
 from rmqcluster.tasks.thread_pool import ThreadedPool
 from rmqcluster.tasks.transactions import submit_all_now, submit_now
 
@@ -106,6 +106,7 @@ class Tasks:
         - `unique_key` is like `key`, but is free again once its task has ended.
         - `priority` is "high", "normal" or "low", and overrides that of the definition.
         - `not_before` delays the task, and `deadline` makes it expire. Each is a `datetime`, or a `timedelta` from now.
+          A naive time is refused unless this machine and PostgreSQL have the same zone.
         - `connection`, a psycopg connection to the task database, makes the submission part of that connection's
           transaction, which you commit.
         - `on_commit` concerns Django's `atomic`. Inside it, a task without a key or `connection` is submitted by the
@@ -141,9 +142,9 @@ class Tasks:
     ) -> list[Any]:
         """Submit one task for each item, as the builtin `map` would call the function, and return the ids.
 
-        The ids are in the order of the items. Either all tasks are submitted or none is. Give constant arguments with
-        `functools.partial`. In place of a function you can give the name of a definition, with one iterable of
-        payloads. The options are those of `submit`, without `key` and `unique_key`.
+        The ids are in the order of the items. Either all tasks are submitted or none is, and lists of different lengths
+        are refused. Give constant arguments with `functools.partial`. In place of a function you can give the name of a
+        definition, with one iterable of payloads. The options are those of `submit`, without `key` and `unique_key`.
         """
         options = {"priority": priority, "not_before": not_before, "deadline": deadline, "connection": connection}
         call = calls.call_of_map(self._by, function, iterables, {**options, "on_commit": on_commit})
@@ -154,6 +155,8 @@ class Tasks:
     def _defer(self, call: calls.Call) -> list[str]:
         """Check the tasks now, have them stored when Django's open transactions commit, and return their ids."""
         batch = self._pool.run(batch_of(call.submission, call.payloads))
+        with suppress(DatabaseUnavailable):  # The sender deals with an outage.
+            self._pool.run(check_readable(batch))
         self._sender.submit(batch, self._destination(), call.on_commit)
         return list(batch.ids)
 
@@ -355,6 +358,17 @@ class Tasks:
         It skips a task that has been retried already, even by another call at the same time.
         """
         return self._pool.run(selection.retry(selected, self._by))
+
+    def select_to_release(self, wanted: TaskFilter | str) -> SelectedTasks:
+        """Select the tasks that a restore has held, by a filter or an id, for `release_selected`.
+
+        Raises OperationRefused for the id of a task that is not held.
+        """
+        return self._pool.run(selection.held(wanted) if isinstance(wanted, str) else selection.to_release(wanted))
+
+    def release_selected(self, selected: SelectedTasks) -> int:
+        """Let the selected tasks run, although they may have run after the backup. Returns how many were released."""
+        return self._pool.run(selection.release(selected, self._by))
 
     def grant(self, role: str) -> None:
         """Let a PostgreSQL role submit, read and cancel tasks."""

@@ -88,7 +88,7 @@ class Definition:
     def needs_of(self, *, has_values: bool) -> Abilities | None:
         """Return what a worker must have to run one particular task.
 
-        `has_values` says that the task's payload is in the extended form of `protocol.values`, which a worker must be
+        `has_values` says that the task's payload is in the exact form of `protocol.values`, which a worker must be
         able to decode for a function. An executable reads any bytes, so it needs nothing more.
         """
         needs = self.needs

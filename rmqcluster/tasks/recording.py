@@ -8,7 +8,7 @@ import inspect
 import traceback
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from threading import RLock
 from typing import Any
@@ -25,7 +25,7 @@ from rmqcluster.tasks.protocol.values import type_name
 from rmqcluster.tasks.scheduling.rules import POSTPONED_MAX
 from rmqcluster.tasks.storage.records import digits_of
 from rmqcluster.tasks.storage.steps import Steps, drive
-from rmqcluster.tasks.storage.submission import Submission
+from rmqcluster.tasks.storage.submission import Submission, check_same_zone
 from rmqcluster.tasks.storage.submit import TaskBatch, batch_of, check_same_task
 
 
@@ -81,6 +81,8 @@ class Recording:
 
     def add(self, call: calls.Call) -> list[str]:
         """Record the tasks of a call, now or when Django commits, and return their ids."""
+        for option, naive in call.submission.naive_times().items():
+            check_same_zone(option, naive, naive.replace(tzinfo=UTC))  # the zone of the stack's PostgreSQL
         batch = drive(batch_of(call.submission, call.payloads), lambda _: None)
         if connections := transactions.open_transactions(call.on_commit):
             transactions.CommitSender().defer(batch, partial(self._store, call.function), connections, call.on_commit)

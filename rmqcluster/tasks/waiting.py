@@ -16,7 +16,7 @@ from rmqcluster.errors import WrongArgument
 from rmqcluster.tasks.errors import DatabaseUnavailable, StillRunning
 from rmqcluster.tasks.explanation import explain
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of, result_of
-from rmqcluster.tasks.protocol.values import PREFIX
+from rmqcluster.tasks.protocol.values import EXACT_PREFIX, PREFIX
 from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.schema import DEFINITIONS
@@ -50,7 +50,7 @@ _ENDED = f"""
             where s.at > (select max(h.at) from history h where task = wanted.id and after = 'dispatched')
             order by s.at limit 1), content->>'function' <> '')
         from {DEFINITIONS} where name = t.definition) as is_function,
-        case when substring(result for {len(PREFIX)}) = '{PREFIX.decode()}'::bytea then (
+        case when substring(result for {len(PREFIX)}) in ('{PREFIX.decode()}', '{EXACT_PREFIX.decode()}') then (
             select content->>'function' from {DEFINITIONS} where name = t.definition) end as function
     from unnest(%s::uuid[]) as wanted (id)
     left join lateral (select definition, state, result, error from task where id = wanted.id limit 1) as t on true

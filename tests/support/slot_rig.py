@@ -9,6 +9,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from rmqcluster.tasks.protocol.messages import Limits, Offer, Result, Ticket
+from rmqcluster.tasks.protocol.values import value_of
 from rmqcluster.tasks.worker.slots import Slots
 from tests.support.jobs import JOBS_DIRECTORY
 
@@ -52,7 +53,7 @@ class Caller:
     def value(self, name: str, payload: object = b"", limits: Limits | None = None, **extra: object) -> object:
         result = self.run(name, payload, limits, **extra)
         assert not result.error, (result.error, result.log)
-        return json.loads(result.output)
+        return value_of(result.output)
 
     def script(self, text: str) -> str:
         (self.place / "job.sh").write_text(f"#!/bin/sh\n{text}\n")

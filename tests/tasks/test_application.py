@@ -153,8 +153,7 @@ def test_map_keeps_the_order_and_wakes_the_leader_once(tasks, filled):
     finish(filled, ids)
     assert tasks.gather(ids + ids[:1], SECONDS) == [{"a": a, "b": 7} for a in (*range(1200), 0)]
 
-    with pytest.warns(RuntimeWarning, match="stops after 2 of 3"):
-        ids = tasks.map(add, [1, 2, 3], [4, 5])
+    ids = tasks.map(add, [1, 2], [4, 5])
     assert [arguments(tasks, one) for one in ids] == [{"a": 1, "b": 4}, {"a": 2, "b": 5}]
     finish(filled, ids := tasks.map("hello", ["a", b"", b"\0\xff"]))
     assert tasks.gather(ids, SECONDS) == [b"a", b"", b"\0\xff"]

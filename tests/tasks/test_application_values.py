@@ -2,12 +2,12 @@
 # ruff: noqa: F811 - fixtures
 
 import asyncio
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 
 import pytest
 
-from rmqcluster.tasks import AsyncTasks, OperationRefused
+from rmqcluster.tasks import AsyncTasks, ConfigurationError, OperationRefused, Tasks
 from rmqcluster.tasks.definition import of_tables
 from rmqcluster.tasks.protocol import functions, values
 from tests.support.application_rig import SECONDS, add, filled, finish, server, tasks, typed  # noqa: F401
@@ -35,10 +35,16 @@ def test_a_result_follows_the_annotation_where_the_function_is_imported(filled, 
     assert tasks.result(billed, SECONDS) == vars(invoice)
 
 
-def test_a_naive_time_is_read_as_postgresql_reads_it(filled, tasks, zone):
-    zone("EST5")
-    naive = datetime(2030, 1, 1, tzinfo=UTC).replace(tzinfo=None)
-    with pytest.warns(RuntimeWarning, match="not_before= has no time zone") as warned:
-        early = tasks.submit(add, 1, not_before=naive)
-    assert warned[0].filename == __file__
-    assert tasks.look(early)["task"]["ready_at"] == filled.query("select '2030-01-01'::timestamptz")[0][0]
+@pytest.mark.parametrize("option", ["not_before", "deadline"])
+@pytest.mark.parametrize("naive", [datetime(2030, 7, 1), date(2030, 7, 1), "2030-07-01T00:00"])  # noqa: DTZ001
+def test_a_naive_time_is_refused_where_postgresql_has_another_zone(filled, tasks, zone, monkeypatch, option, naive):
+    monkeypatch.setenv("PGTZ", "America/New_York")
+    with Tasks(filled.url) as in_new_york:
+        for local_zone in ("UTC0", "EST5"):  # The second differs only in summer.
+            zone(local_zone)
+            with pytest.raises(ConfigurationError, match=f"{option}= has no time zone"):
+                in_new_york.submit(add, 1, **{option: naive})
+        assert filled.query("select count(*) from task") == [(0,)]
+        zone("America/New_York")
+        stored = tasks.look(in_new_york.submit(add, 1, **{option: naive}))["task"]
+    assert stored["deadline" if option == "deadline" else "ready_at"] == datetime(2030, 7, 1, 4, tzinfo=UTC)

@@ -58,15 +58,15 @@ def test_tasks_are_recorded_and_run_on_request():
         first = tasks.submit(bill, ID, items=("a", "b"), key="k", priority="high", connection=object())
         [recorded] = tasks.submitted
         assert (recorded.id, recorded.function, recorded.key, recorded.priority) == (first, bill, "k", "high")
-        assert recorded.arguments == {"order": ID, "items": ["a", "b"]}
+        assert recorded.arguments == {"order": ID, "items": ("a", "b")}
         assert tasks.outcome(first).state == "waiting"
         second, cancelled = tasks.submit(who, key="x"), tasks.submit(who)
         tasks.cancel(cancelled)
-        assert tasks.run() == [Invoice(ID, Decimal(2)), [second, "x"]]
+        assert tasks.run() == [Invoice(ID, Decimal(2)), (second, "x")]
         assert (tasks.run(), tasks.result(first, 1).total, recorded.attempts) == ([], 2, 1)
         assert tasks.wait(cancelled, 1).state == "cancelled"
         again = tasks.retry(cancelled)
-        assert list(tasks.as_completed([again, again], 1)) == [(again, [again, ""])]
+        assert list(tasks.as_completed([again, again], 1)) == [(again, (again, ""))]
     assert current_task() is None
 
 
@@ -123,7 +123,7 @@ def test_with_asyncio():
     async def main():
         async with FakeAsyncTasks() as tasks:
             ids = [*await tasks.map(bill, [ID]), await tasks.submit(who)]
-            assert await tasks.gather(ids, 1) == [Invoice(ID, Decimal(0)), [ids[1], ""]]
+            assert await tasks.gather(ids, 1) == [Invoice(ID, Decimal(0)), (ids[1], "")]
             assert [done async for done, _ in tasks.as_completed(ids, 1)] == ids
             failed = await tasks.submit(fail, "final")
             assert [error.task for error in await tasks.run(return_exceptions=True)] == [failed]
@@ -137,14 +137,14 @@ def test_with_asyncio():
 
 
 @pytest.mark.parametrize("option", ["not_before", "deadline"])
-def test_a_naive_time_warns_where_the_local_zone_is_not_utc(zone, option):
-    """Any other warning is an error here."""
+def test_a_naive_time_is_refused_where_the_local_zone_is_not_utc(zone, option):
     tasks, aware = FakeTasks(), datetime(2030, 1, 1, tzinfo=UTC)
     naive = {option: aware.replace(tzinfo=None)}
     zone("UTC0")
     tasks.submit(who, **naive)
     zone("EST5")
     tasks.submit(who, **{option: aware})
-    with pytest.warns(RuntimeWarning, match=f"{option}= has no time zone") as warned:
-        tasks.submit(who, **naive), tasks.map(bill, [ID], **naive)
-    assert [warning.filename for warning in warned] == [__file__] * 2
+    tasks.submit(who, **{option: datetime.max})  # noqa: DTZ901
+    with pytest.raises(ConfigurationError, match=f"{option}= has no time zone"):
+        tasks.map(bill, [ID], **naive)
+    assert len(tasks.submitted) == 3

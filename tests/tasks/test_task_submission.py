@@ -148,10 +148,11 @@ def test_a_wrong_option_is_refused_before_any_statement(options):
 
 def test_no_argument_is_dropped_in_silence():
     fake, anything = FakeTasks(), version("a, **rest")
-    with pytest.warns(RuntimeWarning, match="priority= is both.*taken as the option"):
-        fake.submit(anything, 1, priority="high")
-    with pytest.warns(RuntimeWarning, match="unique_key= is both.*taken as the argument"):
-        fake.submit(anything, 1, unique_key="mine")
+    for option in ("priority", "unique_key"):
+        with pytest.raises(TypeError, match=f"{option}= is both"):
+            fake.submit(anything, 1, **{option: "high"})
+    fake.submit(anything.with_options(priority="high"), 1)
+    fake.submit(partial(anything, unique_key="mine"), 1)
     fake.submit(anything.with_options(priority="low", unique_key="k"), 1, priority="mine")
     fake.submit(version("unique_key, on_commit"), unique_key=1, on_commit=2)
     assert [(recorded.arguments, recorded.priority, recorded.unique_key) for recorded in fake.submitted] == [
@@ -160,7 +161,7 @@ def test_no_argument_is_dropped_in_silence():
         ({"a": 1, "priority": "mine"}, "low", "k"),
         ({"unique_key": 1, "on_commit": 2}, None, None),
     ]
-    with pytest.warns(RuntimeWarning, match="stops after 1 of 3 items"):
+    with pytest.raises(ConfigurationError, match="have 1 to 3 items"):
         fake.map(add, [1, 2, 3], [1])
     with warnings.catch_warnings(action="error"):
         assert len(fake.map(add, [1, 2, 3], repeat(1))) == 3
@@ -191,8 +192,7 @@ def test_a_keyword_of_map_is_never_an_argument():
         return call.on_commit, *map(json.loads, call.payloads)
 
     assert mapped(partial(version("a, on_commit"), on_commit=2)) == (True, {"a": 1, "on_commit": 2})
-    with pytest.warns(RuntimeWarning, match="taken as the option"):
-        assert mapped(version("a, **rest")) == (True, {"a": 1})
+    assert mapped(version("a, **rest")) == (True, {"a": 1})
     with pytest.raises(TypeError, match="on_commit= is both"):
         mapped(version("a, on_commit=0"))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from collections import Counter
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from types import ModuleType
@@ -15,6 +16,7 @@ import pytest
 from rmqcluster.tasks.modules import tables_of
 from rmqcluster.tasks.protocol.functions import payload_of, task
 from rmqcluster.tasks.protocol.values import (
+    EXACT_PREFIX,
     PREFIX,
     UnfitValue,
     arguments_of,
@@ -52,6 +54,7 @@ from tests.tasks.values_rig import (
         datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=5, minutes=45))),
         *(timedelta(0), timedelta(microseconds=-1), timedelta.max, timedelta.min),
         {ID: [{date.max: b"x"}], "~uuid:1": "~uuid:1", "~dataclass": "~~", "": "\udc80"},
+        *({7: 3}, {1: "a", "1": "b"}, (1, [(2.5, None)]), bytearray(b"a"), {"~tuple": [()]}),
     ],
     ids=lambda value: type(value).__name__,
 )
@@ -62,10 +65,10 @@ def test_these_types_arrive_as_they_were_sent(value):
 @pytest.mark.parametrize(
     ("value", "annotation"),
     [
-        ((1, (2.5, None)), "tuple[int, Any]"),
-        ({1: True, None: "é"}, "dict[int, Any]"),
+        ([1, [2.5, None]], "tuple[int, Any]"),
+        ({"1": True, "null": "é"}, "dict[int, Any]"),
         ({"price": 1}, "Line"),
-        ([Status.NEW, Status.ODD, Size.M], "list[Status | Size]"),
+        (["new", "~odd", 2], "list[Status | Size]"),
         (str(ID), "UUID"),
         ([f"~uuid:{ID}", {"~dataclass": {"price": 1}}, PREFIX.decode()], "list[Line]"),
     ],
@@ -94,6 +97,10 @@ CUSTOMER = Customer(fullName="Ada", addresses=[Address(site="https://example.org
     ("value", "annotation"),
     [
         (list(Color), "list[Color]"),
+        ({Size.M: Status.ODD}, "dict[Size, Status]"),
+        (Row(LINE), "Row"),
+        (Page([(1, {2})]), "Page"),
+        (Order([LINE], {}, {}), "Order"),
         (Right.READ | Right.WRITE, "Right | None"),
         ({Color.RED: [LINE]}, "dict[Color, list[Line]]"),
         (Order((LINE,), {Size.M: {"a"}}, {3: ID}, Order((), {}, {})), "Annotated[Order, 'note']"),
@@ -118,7 +125,7 @@ def test_a_model_keeps_its_values_and_which_of_them_were_set():
 
 def test_without_the_function_a_result_has_dicts_and_values():
     result = result_of(taking("tuple[Line, Color]"), (LINE, Color.RED))
-    assert value_of(result) == [{"price": Decimal("9.90"), "status": "~odd"}, "red"]
+    assert value_of(result) == ({"price": Decimal("9.90"), "status": "~odd"}, "red")
     assert as_plain_json(result) == b'[{"price":"9.90","status":"~odd"},"red"]'
     assert as_plain_json(PREFIX + b"of a program") == PREFIX + b"of a program"
 
@@ -139,6 +146,10 @@ CIRCLE.append(CIRCLE)
         (LINE, "Any", "has a dataclass where its annotation has none"),
         (LINE, "Fraction", "must be imported at run time"),
         (Color.RED, "Line", "has an enum where"),
+        (Status.NEW, "str", "has an enum where"),
+        (Row(LINE), "tuple[Line]", "has a named tuple where"),
+        (Counter("a"), "Any", "would arrive as dict, not Counter; convert it to dict"),
+        ("\ud83d" + "\ude00", "Any", "would arrive with another value"),
         (Color.RED, "Right", "'red' is no value of Right"),
         (LINE, "Order", "it is no Order"),
         (LINE, "Twin | Line", "would arrive as Twin, not Line"),
@@ -174,6 +185,24 @@ def test_the_sender_refuses_what_would_not_arrive(value, annotation, words):
 def test_a_damaged_payload_is_refused(text):
     with pytest.raises(UnfitValue, match=r"of function\(\)"):
         arguments_of(taking("Line | Address | Color"), PREFIX + f"[{text}]".encode())
+
+
+@pytest.mark.parametrize("text", ['{"~tuple":7}', '{"~set":[[]]}', '{"~namedtuple":[]}', '"~bytearray:*"'])
+def test_a_damaged_payload_in_the_exact_form_is_refused(text):
+    with pytest.raises(UnfitValue, match=r"of function\(\)"):
+        arguments_of(taking("Row"), EXACT_PREFIX + f"[{text}]".encode())
+
+
+def test_a_model_may_have_a_default_of_another_type_but_no_private_state():
+    class Account(pydantic.BaseModel):
+        balance: float = 0
+        _token: str = ""
+
+    account = Account()
+    assert arrivals(account, Account) == (account, account)
+    account._token = "set later"
+    with pytest.raises(UnfitValue, match="would arrive with another value"):
+        arrivals(account, Account)
 
 
 def test_a_time_in_an_unknown_zone_keeps_its_instant():

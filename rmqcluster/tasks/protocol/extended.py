@@ -6,16 +6,21 @@ become dicts like `{"~dataclass": {…}}`.
 
 The JSON says where an enum, a dataclass or a pydantic model was, but never which class it had. Only the function's
 annotation names a class, and *hints* are the alternatives that it allows (see `annotations`). Outside such an object,
-annotations convert nothing: a tuple arrives as a list, as it would in plain JSON.
+annotations convert nothing.
+
+The form has two versions. In the first, a tuple is a list, the key of a dict is text, and an enum that is also a `str`
+or a number is its value, unless the annotation of a dataclass's field restores them. The *exact* version tags all of
+these, like `{"~tuple": […]}` and `~key:7`, so no annotation changes what was sent.
 """
 
 import dataclasses
 import json
+import re
 import sys
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from datetime import date, datetime
+from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
 from typing import Any
@@ -37,14 +42,19 @@ from rmqcluster.tasks.protocol.effort import (
 )
 from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.tasks.protocol.pydantic_effort import risks_of, spend_on_model
-from rmqcluster.tasks.protocol.scalars import MARK, tagged, untagged
+from rmqcluster.tasks.protocol.scalars import MARK, survives_tagging, tagged, untagged
 
 # The keys that mark a packed object. `UNSET` lists the fields that were not set, for each model inside a model.
 DATACLASS = f"{MARK}dataclass"
 MODEL = f"{MARK}model"
 UNSET = f"{MARK}unset"
+# The keys that mark a collection in the exact version.
+NAMED_TUPLE = f"{MARK}namedtuple"
+COLLECTION_TAGS = {f"{MARK}{kind.__name__}": kind for kind in (tuple, set, frozenset)} | {NAMED_TUPLE: tuple}
 ANNOTATE = "annotate it with its exact class, which must be imported at run time"
 _PLAIN = (str, int, float, type(None))
+_EXACTLY_PLAIN = frozenset({str, int, float, bool, type(None)})
+_SURROGATE_PAIR = re.compile(r"[\ud800-\udbff][\udc00-\udfff]")  # JSON would join these two characters into one
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
 _TEXTS = (str, bytes, bytearray)
 _UNSIZED = frozenset({int, float, bool, type(None), UUID, Decimal, date, datetime})  # counted as a few bytes each
@@ -57,30 +67,50 @@ class Packer:
     sent.
     """
 
-    # Set once it has packed something that needs an annotation or may be slow to decode. The sender must then
-    # decode the value as a check.
-    needs_check = False
+    def __init__(self, *, is_exact: bool = False) -> None:
+        self._is_exact = is_exact
+        # Set once it has packed something that needs an annotation, may arrive changed, or may be slow to decode.
+        # The sender must then decode the value as a check.
+        self.needs_check = False
 
     def pack(self, value: Any, inside: str = "") -> Any:
         """Return the packed form of the value. `inside` is `DATACLASS` or `MODEL` if such an object holds it."""
+        if self._is_exact and inside != MODEL and isinstance(value, Enum):
+            self.needs_check = True
+            return self._object(value)
         if isinstance(value, _PLAIN):
+            self.needs_check = self.needs_check or not _is_plain_scalar(value)
             return MARK + value if isinstance(value, str) and value.startswith(MARK) else value
         if isinstance(value, dict):
-            if len(value) > FEW_KEYS and _key_steps(value, value):
+            packed = {self._key(key, inside): self.pack(item, inside) for key, item in value.items()}
+            is_slow = len(value) > FEW_KEYS and _key_steps(value, value)
+            if is_slow or type(value) is not dict or len(packed) < len(value):
                 self.needs_check = True
-            return {self._key(key, inside): self.pack(item, inside) for key, item in value.items()}
-        if isinstance(value, list | tuple):
-            return [self.pack(item, inside) for item in value]
-        # A set is sorted, because a submission that is repeated under the same key must have exactly the same
-        # payload.
-        if inside and isinstance(value, set | frozenset):
-            return sorted((self.pack(item, inside) for item in value), key=repr)
+            return packed
+        if isinstance(value, list | tuple) or (inside and isinstance(value, set | frozenset)):
+            return self._collection(value, inside)
         if not isinstance(value, Enum) and (text := tagged(value)):
-            return text
+            self.needs_check = self.needs_check or not survives_tagging(value)
+            is_bytearray = self._is_exact and isinstance(value, bytearray)
+            return text.replace("bytes", "bytearray", 1) if is_bytearray else text
         if inside == MODEL:
             return self.pack(sys.modules["pydantic_core"].to_jsonable_python(value), inside)
         self.needs_check = True
         return self._object(value)
+
+    def _collection(self, value: Any, inside: str) -> Any:
+        """Pack a list, a tuple or a set."""
+        self.needs_check = self.needs_check or type(value) is not list
+        items = [self.pack(item, inside) for item in value]
+        # A set is sorted, because a submission that is repeated under the same key must have exactly the same
+        # payload.
+        if isinstance(value, set | frozenset):
+            items.sort(key=repr)
+        if not self._is_exact or isinstance(value, list):
+            return items
+        if _is_named_tuple(type(value)) and inside != MODEL:
+            return {NAMED_TUPLE: items}
+        return {next(tag for tag, kind in COLLECTION_TAGS.items() if isinstance(value, kind)): items}
 
     def _object(self, value: Any) -> Any:
         """Pack an enum, a pydantic model or a dataclass. Raises TypeError for anything else."""
@@ -99,11 +129,16 @@ class Packer:
         raise TypeError(f"a value of type {type(value).__name__} cannot be sent")
 
     def _key(self, key: object, inside: str) -> Any:
-        """Pack the key of a dict. Inside an object, a key that is not text is tagged, so that it keeps its type."""
+        """Pack the key of a dict. One that is not text is tagged inside an object, and in the exact version."""
         packed = self.pack(key, inside)
         if not isinstance(packed, _PLAIN):
             raise TypeError(f"a {type(key).__name__} cannot be the key of a dict")
-        return f"{MARK}key:{json.dumps(packed, allow_nan=False)}" if inside and not isinstance(packed, str) else packed
+        if isinstance(packed, str):
+            return packed
+        if inside or self._is_exact:
+            return f"{MARK}key:{json.dumps(packed, allow_nan=False)}"
+        self.needs_check = True
+        return packed
 
 
 class Unpacker(Effort):
@@ -116,8 +151,9 @@ class Unpacker(Effort):
     # estimate.
     _has_long_decimal = _has_many_items = False
 
-    def __init__(self, size_bytes: int = 0) -> None:
+    def __init__(self, size_bytes: int = 0, *, is_exact: bool = False) -> None:
         self.allow(size_bytes)
+        self.is_exact = is_exact
         # By the id of a packed object: the hints that it did not fit, each with the reason, so that no other
         # alternative of an outer union tries them again. Successes are not cached, because a constructor may have
         # changed them. Each entry also holds the packed object, so that no other object can get its id.
@@ -132,6 +168,8 @@ class Unpacker(Effort):
         if isinstance(packed, list):
             return self._list(packed, hints, in_dataclass)
         if isinstance(packed, dict):
+            if self.is_exact and len(packed) == 1 and (tag := next(iter(packed))) in COLLECTION_TAGS:
+                return self._collection(tag, packed[tag], hints)
             is_object = DATACLASS in packed or MODEL in packed
             return self._object(packed, hints) if is_object else self._dict(packed, hints, in_dataclass)
         if isinstance(packed, str) and packed.startswith(MARK):
@@ -141,6 +179,8 @@ class Unpacker(Effort):
                 self.spend(digit_steps(len(text)) if name == "timedelta" else 0, DIGITS)
             if name == "enum":
                 return self.unpack(parse_json(text), None) if hints is None else self._member(parse_json(text), hints)
+            if name == "bytearray":
+                return bytearray(untagged("bytes", text))
             if name != "key" and not name.startswith(MARK):
                 value = untagged(name, text)
                 if name == "decimal" and decimal_steps(value):
@@ -169,9 +209,27 @@ class Unpacker(Effort):
                 self.spend(_key_steps(items, packed), COLLISIONS)
             if kind in (tuple, set, frozenset):
                 return kind(items)
-            if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+            if _is_named_tuple(kind):
                 return kind(*items)
         return items
+
+    def _collection(self, tag: str, packed: object, hints: Hints | None) -> Any:
+        """Unpack a tuple or a set of the exact version. A named tuple becomes the first hinted class of its length."""
+        if not isinstance(packed, list):
+            raise ValueError(f"{tag} takes an array")
+        items = self._list(packed, hints, False)
+        if tag == NAMED_TUPLE and hints is not None:
+            for kind in map(class_of, hints):
+                if _is_named_tuple(kind) and len(kind._fields) == len(items):
+                    return kind._make(items)
+            raise ValueError(f"it has a named tuple where its annotation has none; {ANNOTATE}")
+        if COLLECTION_TAGS[tag] is tuple:
+            return tuple(items)
+        if hints is None and not all(map(_is_hashable, items)):  # its objects have become dicts
+            return items
+        if len(items) > FEW_KEYS:
+            self.spend(_key_steps(items, packed), COLLISIONS)
+        return COLLECTION_TAGS[tag](items)
 
     def _dict(self, packed: dict[str, Any], hints: Hints | None, in_dataclass: bool) -> dict[Any, Any]:
         """Unpack the keys and values of a dict, and charge the budget for keys with equal hashes."""
@@ -230,7 +288,10 @@ class Unpacker(Effort):
         """Build a dataclass from its packed fields. Those that its constructor does not take are set afterwards."""
         self.spend(len(content) + 1, UNIONS)
         kind = class_of(hint)
-        arguments = {name: self.unpack(item, annotations.of_field(hint, name), True) for name, item in content.items()}
+        converts = not self.is_exact
+        arguments = {
+            name: self.unpack(item, annotations.of_field(hint, name), converts) for name, item in content.items()
+        }
         non_init_values = {
             field.name: arguments.pop(field.name)
             for field in dataclasses.fields(kind)
@@ -258,6 +319,28 @@ class Unpacker(Effort):
         may_collide = risks.hashes_numbers and self._has_many_items
         if risks.nests_unions or risks.parses_text or may_collide or self._has_long_decimal:
             spend_on_model(self, kind, data)
+
+
+def is_plain(value: object) -> bool:
+    """Tell whether plain JSON would carry the value unchanged, if at all. The value must not contain itself."""
+    parts: list[Any] = [value]
+    for part in parts:  # the list grows during the loop
+        if type(part) is dict:
+            if not all(type(key) is str for key in part):
+                return False
+            parts += part
+            parts += part.values()
+        elif type(part) is list:
+            parts += part
+        elif not _is_plain_scalar(part):
+            return False
+    return True
+
+
+def _is_plain_scalar(value: Any) -> bool:
+    if type(value) is str:
+        return value.isascii() or not _SURROGATE_PAIR.search(value)
+    return type(value) in _EXACTLY_PLAIN
 
 
 def repeats_too_much(value: object) -> bool:
@@ -325,42 +408,42 @@ def _contents(value: Any) -> Iterable[Any]:
     return [DATACLASS, *_fields(value).values()] if dataclasses.is_dataclass(type(value)) else ()
 
 
-def check_same(sent: Any, arrived: Any, where: str = "it") -> None:
+def check_same(sent: Any, arrived: Any, where: str = "it", convertible: tuple[type, ...] = ()) -> None:
     """Check that a value is unchanged after packing and unpacking. `where` names it in the error.
 
-    Raises ValueError if it has arrived as another class, or if a validator or a serializer has changed it.
+    Raises ValueError if it has arrived as another class, or if a validator or a serializer has changed it. Values of
+    the `convertible` types, and the keys of dicts if those are among them, may change their class.
     """
-    if isinstance(sent, _PLAIN):
-        is_same = sent == arrived
+    kind = type(sent)
+    is_object = kind not in _EXACTLY_PLAIN and (_is_model(kind) or dataclasses.is_dataclass(kind))
+    if kind is not type(arrived) and (is_object or not isinstance(sent, convertible)):
+        is_annotated = is_object or isinstance(sent, Enum) or _is_named_tuple(kind)
+        advice = ANNOTATE if is_annotated else f"convert it to {type(arrived).__name__}"
+        raise ValueError(f"{where} would arrive as {type(arrived).__name__}, not {kind.__name__}; {advice}")
+    if is_object:
+        is_same = getattr(sent, "__pydantic_private__", None) == getattr(arrived, "__pydantic_private__", None)
+        # pydantic converts a default, like 0 for a float, only once it has been sent.
+        convertible += _PLAIN if hasattr(kind, "__pydantic_core_schema__") and not convertible else ()
+        fields = _fields(arrived)
+        for name, item in _fields(sent).items():
+            check_same(item, fields.get(name), f"{kind.__name__}.{name}", convertible)
     elif isinstance(sent, dict | list | tuple):
         is_same = isinstance(arrived, dict if isinstance(sent, dict) else list | tuple) and len(sent) == len(arrived)
         if is_same:
-            for item, arrived_item in zip(_parts(sent), _parts(arrived), strict=True):
-                check_same(item, arrived_item, where)
-    elif text := tagged(sent):
-        is_same = text == tagged(arrived)
-    elif type(sent) is not type(arrived):
-        raise ValueError(f"{where} would arrive as {type(arrived).__name__}, not {type(sent).__name__}; {ANNOTATE}")
-    elif _is_model(type(sent)) or dataclasses.is_dataclass(sent):
-        is_same = True
-        fields = _fields(arrived)
-        for name, item in _fields(sent).items():
-            check_same(item, fields.get(name), f"{type(sent).__name__}.{name}")
+            parts = _contents if not isinstance(sent, dict) or not isinstance(sent, convertible) else dict.values
+            for item, arrived_item in zip(parts(sent), parts(arrived), strict=True):
+                check_same(item, arrived_item, where, convertible)
+    elif isinstance(sent, set | frozenset):
+        if is_same := sent == arrived:
+            equal_items = {item: item for item in arrived}
+            for item in sent:
+                check_same(item, equal_items[item], where, convertible)
+    elif not isinstance(sent, _PLAIN) and (text := tagged(sent)):
+        is_same = text == tagged(arrived) and (not isinstance(sent, datetime | time) or sent == arrived)
     else:
         is_same = sent == arrived
     if not is_same:
         raise ValueError(f"{where} would arrive with another value; is it hidden, or changed when its object is made?")
-
-
-def _parts(container: Any) -> Any:
-    """Return the items of a container that `check_same` compares.
-
-    For a dict these are its values, and the keys that are enums but no `str` or number. JSON may have turned its other
-    keys into text.
-    """
-    if not isinstance(container, dict):
-        return container
-    return [[key for key in container if isinstance(key, Enum) and not isinstance(key, _PLAIN)], *container.values()]
 
 
 def _key_steps(keys: Any, sources: Any) -> int:
@@ -394,6 +477,18 @@ def _fields(value: Any) -> dict[str, Any]:
 
 def _field_names(kind: Any) -> list[str]:
     return list(kind.__pydantic_fields__) if _is_model(kind) else [field.name for field in dataclasses.fields(kind)]
+
+
+def _is_hashable(value: object) -> bool:
+    try:
+        hash(value)
+    except TypeError:
+        return False
+    return True
+
+
+def _is_named_tuple(kind: type) -> bool:
+    return issubclass(kind, tuple) and hasattr(kind, "_fields")
 
 
 def _is_enum(hint: Any) -> bool:

@@ -150,7 +150,7 @@ async def _run(function: TaskFunction[..., Any], payload: bytes, task: CurrentTa
                 # submitted and not about its own payload, so a retry may help.
                 own_error = type_error
                 raise
-            outcome = CallOutcome(result_of(function, value))
+            outcome = CallOutcome(result_of(function, value, task.id))
         finally:
             _Process.is_interruptible = False
     if (error := caught.error) is not None:

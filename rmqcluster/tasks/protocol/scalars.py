@@ -3,7 +3,7 @@
 import base64
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -20,6 +20,14 @@ def tagged(value: object) -> str | None:
     return None
 
 
+def survives_tagging(value: object) -> bool:
+    """Tell whether a value that has a tag is certain to be read back unchanged, unlike a subclass or a foreign zone."""
+    if type(value) in (datetime, time):
+        zone = value.tzinfo  # type: ignore[attr-defined]
+        return zone is None or zone is UTC or (type(zone) is ZoneInfo and zone.key is not None)
+    return type(value) in (UUID, Decimal, date, timedelta, bytes)
+
+
 def untagged(name: str, text: str) -> Any:
     """Return the value for a tag's name and the text after its colon. Raises ValueError if either is invalid."""
     if name not in _TYPES:
@@ -31,10 +39,16 @@ def untagged(name: str, text: str) -> Any:
 
 
 def without_tags(value: Any) -> Any:
-    """Replace each value that would need a tag by its plain text, also inside lists and dicts."""
+    """Replace each value that would need a tag by its plain text, also inside containers.
+
+    Raises ValueError if a dict would lose an entry.
+    """
     if isinstance(value, dict):
-        return {without_tags(key): without_tags(item) for key, item in value.items()}
-    if isinstance(value, list):
+        plain = {without_tags(key): without_tags(item) for key, item in value.items()}
+        if len(plain) < len(value):
+            raise ValueError("two keys differ only in their types")
+        return plain
+    if isinstance(value, list | tuple | set | frozenset):
         return [without_tags(item) for item in value]
     if isinstance(value, datetime | time):
         return value.isoformat()

@@ -1,8 +1,8 @@
 """Encodes the arguments and results of task functions as bytes, and decodes them.
 
-Whatever JSON can carry is plain JSON. Anything else is in the *extended form*: `PREFIX`, followed by JSON with tagged
-values (see `extended`). That is not valid JSON, so a worker or client of an earlier release refuses it instead of
-passing on wrong values.
+A value arrives equal and with its types, or its sender refuses it. It travels in the first of three forms that leaves
+it unchanged: plain JSON, or one of the two versions of the *extended form*, which is a prefix followed by JSON with
+tagged values (see `extended`). So whatever an earlier release could send unchanged still has the same bytes.
 """
 
 import json
@@ -15,18 +15,20 @@ from rmqcluster.base.strict_json import DEPTH_MAX, parse_json
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.protocol.annotations import of_parameter
 from rmqcluster.tasks.protocol.effort import TooMuchEffort
-from rmqcluster.tasks.protocol.extended import Packer, Unpacker, check_same, repeats_too_much
+from rmqcluster.tasks.protocol.extended import COLLECTION_TAGS, Packer, Unpacker, check_same, is_plain, repeats_too_much
 from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.tasks.protocol.positions import by_current_names
-from rmqcluster.tasks.protocol.scalars import without_tags
+from rmqcluster.tasks.protocol.scalars import MARK, without_tags
+from rmqcluster.tasks.protocol.task_ids import is_from_earlier_release
 
 PREFIX = b"rmqcluster-values/1 "
+EXACT_PREFIX = b"rmqcluster-values/2 "  # as long as `PREFIX`
 _TYPES_ADVICE = (
     "use str, int, float, bool, None, UUID, datetime, date, time, timedelta, Decimal, bytes, "
-    "annotated enums, dataclasses and pydantic models, and lists and dicts of them"
+    "annotated enums, dataclasses and pydantic models, and lists, tuples and dicts of them"
 )
 _TOO_DEEP = f"contains itself or is nested too deeply; the limit is {DEPTH_MAX} levels"
-# This need not check for cycles, because `_plain` finds them first.
+# This need not check for cycles, because `_check_size` finds them first.
 _dumps = json.JSONEncoder(separators=(",", ":"), allow_nan=False, check_circular=False).encode
 
 
@@ -68,7 +70,7 @@ def is_extended(payload: bytes) -> bool:
 
     The answer means nothing for an executable, whose bytes may begin with anything.
     """
-    return payload.startswith(PREFIX)
+    return payload.startswith((PREFIX, EXACT_PREFIX))
 
 
 def payload_from(function: _Function, arguments: Mapping[str, Any]) -> bytes:
@@ -77,11 +79,14 @@ def payload_from(function: _Function, arguments: Mapping[str, Any]) -> bytes:
     Raises UnfitValue for any that a worker could not decode. The payload's size is checked later, at its submission.
     """
     subject = f"an argument of {function.name}()"
-    if data := _plain(arguments, subject):
-        return data
-    unpacker = Unpacker()
-    packed = {Packer().pack(name): _packed(function, name, value, unpacker) for name, value in arguments.items()}
-    return _extended(packed, subject)
+    if not is_plain(list(arguments)):
+        raise UnfitValue(f"the name of {subject} would arrive changed; give it as a plain str")
+
+    def pack(is_exact: bool) -> dict[str, Any]:
+        unpacker = Unpacker(is_exact=is_exact)
+        return {Packer().pack(name): _packed(function, name, value, unpacker) for name, value in arguments.items()}
+
+    return _encoded(arguments, pack, subject)
 
 
 def arguments_of(function: _Function, payload: bytes, positional: int = 0) -> tuple[list[Any], dict[str, Any]]:
@@ -92,7 +97,7 @@ def arguments_of(function: _Function, payload: bytes, positional: int = 0) -> tu
     """
     advice = 'give the arguments as a JSON object, like {"width": 400}, or as an array'
     try:
-        content = parse_json(payload.removeprefix(PREFIX)) if payload.strip() else {}
+        content = parse_json(_without_prefix(payload)) if payload.strip() else {}
     except ValueError as error:
         raise UnreadableValue(f"the payload of {function.name}() is not JSON ({error}); {advice}") from None
     if not isinstance(content, dict | list):
@@ -101,7 +106,7 @@ def arguments_of(function: _Function, payload: bytes, positional: int = 0) -> tu
         if isinstance(content, dict):
             return [], by_current_names(content, positional, function._signature)
         return content, {}
-    unpacker = Unpacker(len(payload))
+    unpacker = _unpacker_of(payload)
     if isinstance(content, list):
         return [_unpacked(function, place, packed, unpacker) for place, packed in enumerate(content)], {}
     with _refusing(f"the payload of {function.name}()"):
@@ -110,10 +115,13 @@ def arguments_of(function: _Function, payload: bytes, positional: int = 0) -> tu
     return [], {name: _unpacked(function, name, packed, unpacker) for name, packed in packed_by_name.items()}
 
 
-def result_of(function: _Function, value: object) -> bytes:
+def result_of(function: _Function, value: object, task_id: str = "") -> bytes:
     """Encode the value that a function has returned. Raises UnfitValue if it cannot be sent or is too large."""
     subject = f"the result of {function.name}()"
-    data = _plain(value, subject) or _extended(_packed(function, "return", value, Unpacker()), subject)
+    data = _earlier_result(function, value, subject) if is_from_earlier_release(task_id) else None
+    data = data or _encoded(
+        value, lambda is_exact: _packed(function, "return", value, Unpacker(is_exact=is_exact)), subject
+    )
     if len(data) > PAYLOAD_BYTES_MAX:
         size = f"{len(data)} bytes as JSON, and the limit is {PAYLOAD_BYTES_MAX}"
         raise UnreadableValue(f"{subject} has {size}; store it elsewhere and return where it is")
@@ -125,11 +133,11 @@ def value_of(result: bytes, function: Callable[..., Any] | None = None) -> Any:
 
     Without the `function`, whose annotation names the classes, an object becomes a dict and an enum its value.
     """
-    content = parse_json(result.removeprefix(PREFIX))
+    content = parse_json(_without_prefix(result))
     if not is_extended(result):
         return content
     with _refusing("it"):
-        return Unpacker(len(result)).unpack(content, function and of_parameter(function, "return"))
+        return _unpacker_of(result).unpack(content, function and of_parameter(function, "return"))
 
 
 def as_plain_json(result: bytes) -> bytes:
@@ -143,13 +151,74 @@ def as_plain_json(result: bytes) -> bytes:
     return result
 
 
-def _packed(function: _Function, name: str, value: object, unpacker: Unpacker) -> Any:
+def without_types(payload: bytes) -> bytes:
+    """Return JSON for comparisons, without the differences that releases up to 0.18 lost, like tuple and list."""
+    try:
+        return _dumps(_untyped(parse_json(_without_prefix(payload)), is_extended(payload))).encode()
+    except (ValueError, RecursionError):
+        return payload
+
+
+def _untyped(packed: Any, has_tags: bool) -> Any:
+    if not has_tags:
+        return packed
+    if isinstance(packed, list):
+        return [_untyped(item, has_tags) for item in packed]
+    if isinstance(packed, dict):
+        if len(packed) == 1 and packed.keys() <= COLLECTION_TAGS.keys():
+            return _untyped(*packed.values(), has_tags)
+        keys = (_untyped(key, has_tags) for key in packed)
+        names = (key if isinstance(key, str) else _dumps(key) for key in keys)
+        return {name: _untyped(item, has_tags) for name, item in zip(names, packed.values(), strict=True)}
+    if not isinstance(packed, str) or not packed.startswith(MARK):
+        return packed
+    tag, _, text = packed[1:].partition(":")
+    if tag in ("enum", "key"):
+        return _untyped(parse_json(text), has_tags)
+    return f"bytes:{text}" if tag == "bytearray" else packed[1:]
+
+
+def _without_prefix(data: bytes) -> bytes:
+    return data[len(PREFIX) :] if is_extended(data) else data
+
+
+def _unpacker_of(data: bytes) -> Unpacker:
+    return Unpacker(len(data), is_exact=data.startswith(EXACT_PREFIX))
+
+
+def _encoded(value: object, pack: Callable[[bool], Any], subject: str) -> bytes:
+    """Encode the value in the first form that leaves it unchanged. `pack` is told whether to use the exact version."""
+    _check_size(value, subject)
+    if is_plain(value) and (data := _plain(value, subject)):
+        return data
+    with suppress(UnfitValue):
+        return PREFIX + _json(pack(False), subject)
+    return EXACT_PREFIX + _json(pack(True), subject)
+
+
+def _earlier_result(function: _Function, value: object, subject: str) -> bytes | None:
+    """Encode a result with the conversions that its submitter expects, or return None if it would lose an entry.
+
+    Rolling update from 0.18.2: its applications cannot read the exact version, and take a tuple as a list.
+    """
+    _check_size(value, subject)
+    data = _plain(value, subject) or PREFIX + _json(_packed(function, "return", value, Unpacker(), (object,)), subject)
+    try:
+        parse_json(_without_prefix(data), unique_keys=True)
+    except ValueError:
+        return None
+    return data
+
+
+def _packed(
+    function: _Function, name: str, value: object, unpacker: Unpacker, convertible: tuple[type, ...] = ()
+) -> Any:
     """Pack one argument, or the result if `name` is "return". Raises UnfitValue if it cannot be sent.
 
-    A value that needs an annotation or may be slow to decode is also unpacked again, as the receiver will do, to check
-    that it arrives unchanged.
+    If there is any doubt, it is also unpacked again, as the receiver will do, to check that it arrives unchanged.
+    `convertible` is that of `check_same`.
     """
-    packer = Packer()
+    packer = Packer(is_exact=unpacker.is_exact)
     subject = _subject(function, name)
     try:
         packed = packer.pack(value)
@@ -163,7 +232,8 @@ def _packed(function: _Function, name: str, value: object, unpacker: Unpacker) -
     if text:
         unpacker.allow(len(text))
         with _refusing(subject):
-            check_same(value, unpacker.unpack(parse_json(text), of_parameter(function.function, name)))
+            arrived = unpacker.unpack(parse_json(text), of_parameter(function.function, name))
+            check_same(value, arrived, convertible=convertible)
     return packed
 
 
@@ -173,17 +243,18 @@ def _unpacked(function: _Function, place: str | int, packed: object, unpacker: U
         return unpacker.unpack(packed, of_parameter(function.function, place))
 
 
-def _plain(value: object, subject: str) -> bytes | None:
-    """Encode the value as plain JSON, or return None if JSON cannot carry it.
-
-    Raises UnfitValue if it is too deep, or would take too long to encode in either form.
-    """
+def _check_size(value: object, subject: str) -> None:
+    """Raise UnfitValue if the value is too deep, or would take too long to encode in any form."""
     try:
         if repeats_too_much(value):
             size = f"more than the limit of {PAYLOAD_BYTES_MAX} bytes as JSON"
             raise OversizedValue(f"{subject} has {size}, which repeats its shared parts; store it elsewhere")
     except RecursionError:
         raise UnfitValue(f"{subject} {_TOO_DEEP}") from None
+
+
+def _plain(value: object, subject: str) -> bytes | None:
+    """Encode the value as plain JSON, or return None if `json` refuses it. Raises UnfitValue if it is too deep."""
     try:
         data = _dumps(value).encode()
     except (TypeError, ValueError, RecursionError):
@@ -191,13 +262,13 @@ def _plain(value: object, subject: str) -> bytes | None:
     return _within_depth(data, subject)
 
 
-def _extended(packed: object, subject: str) -> bytes:
-    """Encode packed data in the extended form."""
+def _json(packed: object, subject: str) -> bytes:
+    """Encode packed data, to follow the prefix of the extended form."""
     try:
         data = _dumps(packed).encode()
     except (ValueError, RecursionError) as error:
         raise UnfitValue(f"{subject} is not JSON ({error}); {_TYPES_ADVICE}") from None
-    return PREFIX + _within_depth(data, subject)
+    return _within_depth(data, subject)
 
 
 def _within_depth(data: bytes, subject: str) -> bytes:

@@ -17,6 +17,7 @@ from threading import Event, Thread
 
 import psycopg
 
+from rmqcluster import __version__
 from rmqcluster.client.consumer import Consumer, Delivery
 from rmqcluster.client.errors import Full, Refused
 from rmqcluster.client.publisher import BasicProperties, Publisher, Receipt
@@ -76,7 +77,7 @@ class Scheduler:
         self._retention_days = retention_days
         self._metrics_at = metrics_at
         self._role = role
-        self._me = uuid.uuid4().hex
+        self._me = f"{uuid.uuid4().hex}/{__version__}"  # applications tell by this that it is later than 0.18
         self._account = servers.listed[0].user
         self._stopping = Event()
         self._at_once = AT_ONCE  # the most deliveries in a round; it drops to 1 after a bug, and then doubles

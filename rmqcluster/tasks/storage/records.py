@@ -17,7 +17,7 @@ from rmqcluster.errors import OperationRefused, WrongArgument
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome, outcome_of
 from rmqcluster.tasks.protocol.task_ids import positional_of
-from rmqcluster.tasks.protocol.values import PREFIX
+from rmqcluster.tasks.protocol.values import EXACT_PREFIX
 from rmqcluster.tasks.storage import unique_keys
 from rmqcluster.tasks.storage.catalog import IS_DEFINED
 from rmqcluster.tasks.storage.compatibility import may_read, query
@@ -32,8 +32,8 @@ SHOWN_MAX = 1000  # how many bytes of a payload or result `look` returns
 # account could speak for that attempt.
 READABLE = """id, definition, key, payload, priority, state, ready_at, deadline, cancel_by, submitted_at, submitted_by,
     finished_at, attempt, worker, failures, postponed, preempted, result, error"""
-# `values.is_extended` in SQL, so that the payload need not be fetched.
-HAS_VALUES = f"substring(payload for {len(PREFIX)}) = decode('{PREFIX.hex()}', 'hex')"
+# Whether the payload needs a worker that has `messages.VALUES`. It is SQL, so that the payload need not be fetched.
+HAS_VALUES = f"substring(payload for {len(EXACT_PREFIX)}) = decode('{EXACT_PREFIX.hex()}', 'hex')"
 # SQL for the id of a task's first retry. It is derived from the task's own id, so the primary key both records
 # that the task was retried and allows that only once. A retry ends later than its original, so it is also kept
 # longer. The id is a hash, except for bytes 1 to 4, which keep it near the original in an index, and bytes 7 to

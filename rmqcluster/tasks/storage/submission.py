@@ -62,6 +62,23 @@ class Submission:
             times[f"{option}_seconds"] = _seconds(option, value) if isinstance(value, timedelta) else None
         return times
 
+    def naive_times(self) -> dict[str, datetime]:
+        """Return those of `not_before` and `deadline` that have no time zone, by the option's name."""
+        times = self.times().items()
+        return {option: value for option, value in times if isinstance(value, datetime) and value.utcoffset() is None}
+
+
+def check_same_zone(option: str, naive: datetime, as_stored: datetime) -> None:
+    """Raise ConfigurationError unless this machine reads the naive time as PostgreSQL does, which gives `as_stored`.
+
+    Otherwise the caller may mean either: `datetime.now()` and `datetime.utcnow()` look alike.
+    """
+    if naive.astimezone(UTC) != as_stored.astimezone(UTC):
+        raise ConfigurationError(
+            f"{option}= has no time zone, and this machine's differs from PostgreSQL's, so nothing was submitted; "
+            "give one, as in datetime.now(UTC) + timedelta(hours=1)"
+        )
+
 
 def _is_key(key: object) -> bool:
     return isinstance(key, str) and key.isprintable() and 0 < len(key.encode()) <= KEY_BYTES_MAX

@@ -13,13 +13,14 @@ from rmqcluster.errors import ConfigurationError, OperationRefused, WrongArgumen
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.tasks.protocol.positions import is_same_call
-from rmqcluster.tasks.protocol.task_ids import new_id, positional_of
+from rmqcluster.tasks.protocol.task_ids import is_from_earlier_release, new_id, positional_of
+from rmqcluster.tasks.protocol.values import EXACT_PREFIX, without_types
 from rmqcluster.tasks.storage import catalog, unique_keys
 from rmqcluster.tasks.storage.compatibility import query
 from rmqcluster.tasks.storage.database import Connection, execute
 from rmqcluster.tasks.storage.schema import DEFINITIONS, STARTING, WAKE
 from rmqcluster.tasks.storage.steps import Interval, Statement, Steps, drive, listed
-from rmqcluster.tasks.storage.submission import Submission
+from rmqcluster.tasks.storage.submission import Submission, check_same_zone
 
 # The limits of one `map`, whose statement must end within the server's timeout.
 MAP_TASKS_MAX = 250_000
@@ -63,6 +64,7 @@ _PARTS = {"fits": _FITS, "definitions": DEFINITIONS, "is_defined": catalog.IS_DE
 _INSERT = _TEMPLATE.format(**_PARTS, admitted="select")
 _INSERT_UNIQUE = _TEMPLATE.format(**_PARTS, admitted=unique_keys.TAKE)
 _WITH_KEY = "select id, payload from task where definition = %s and key = %s"
+_EARLIER_LEADER = Statement("select 1 as found from scheduler where leader ~ '^[0-9a-f]{32}$'")
 # Sent before a large batch. A plan that was made while `task` was small would read that whole table to check the
 # foreign key of each history line.
 _REPLAN = Statement("discard plans")
@@ -126,6 +128,8 @@ def submit_one(submission: Submission, payload: bytes, *, task_id: str | None = 
 
 def check_same_task(submission: Submission, payload: bytes, holder: str, holders_payload: bytes) -> None:
     """Raise OperationRefused unless `holder`, the task that has the submission's key, was given the same arguments."""
+    if payload.startswith(EXACT_PREFIX) and is_from_earlier_release(holder):
+        payload, holders_payload = without_types(payload), without_types(holders_payload)
     if is_same_call(payload, holders_payload, min(submission.positional, positional_of(holder))):
         return
     advice = "give a key of its own" + ("" if submission.key else f", or wait until task {holder} has ended")
@@ -163,9 +167,14 @@ def batch_of(submission: Submission, payloads: Iterable[bytes]) -> Steps[TaskBat
 def store(batch: TaskBatch) -> Steps[bool]:
     """Insert the batch, and tell whether any task was new. It is safe to repeat.
 
-    Raises WrongArgument if the definition is missing or has another function.
+    Raises WrongArgument if the definition is missing or has another function, and ConfigurationError for a naive time
+    that PostgreSQL would read differently.
     """
     submission = batch.submission
+    yield from check_readable(batch)
+    for option, naive in submission.naive_times().items():
+        [row] = yield Statement("select %s::timestamptz as as_stored", (naive,))
+        check_same_zone(option, naive, row.as_stored)
     arrays = {"ids": batch.ids, "starts": batch.starts, "sizes": batch.sizes}
     values = {
         **{name: getattr(submission, name) for name in Submission.__slots__},
@@ -182,6 +191,19 @@ def store(batch: TaskBatch) -> Steps[bool]:
     if not rows or not rows[0].fits:
         raise WrongArgument(_misfit(submission, rows[0] if rows else None))
     return bool(rows[0].is_new)
+
+
+def check_readable(batch: TaskBatch) -> Steps[None]:
+    """Raise OperationRefused if the leader might give one of these payloads to a worker that cannot read it.
+
+    Rolling update from 0.18.2: its schedulers take the exact form for plain JSON, and its workers fail such a task.
+    """
+    is_exact = any(batch.joined.startswith(EXACT_PREFIX, int(start) - 1) for start in batch.starts)
+    if is_exact and (yield _EARLIER_LEADER):
+        raise OperationRefused(
+            f"the arguments of {batch.submission.name} have a tuple, an enum or a key that is not text, which needs "
+            "schedulers of 0.19 or later, so nothing was submitted; update the schedulers first"
+        )
 
 
 def first_history_values(by: str) -> dict[str, Any]:

@@ -12,7 +12,7 @@ import pytest
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.protocol.messages import VALUES, Release, RunLog, Ticket, WorkerReport
-from rmqcluster.tasks.protocol.values import PREFIX
+from rmqcluster.tasks.protocol.values import EXACT_PREFIX
 from rmqcluster.tasks.scheduling.housekeeping import Upkeep
 from rmqcluster.tasks.scheduling.leader import Change, Heard
 from rmqcluster.tasks.scheduling.rules import Transition
@@ -138,15 +138,15 @@ def test_a_scheduled_run_is_skipped_while_an_earlier_one_has_not_ended(tasks, co
 
 
 def test_extended_values_need_a_worker_that_reads_them_and_hide_no_other_task(tasks, store):
-    extended, plain = tasks.submit(add, Decimal(1)), tasks.submit(add, 1)
-    tasks.submit("hello", PREFIX)
+    extended, plain = tasks.submit(add, (1,)), tasks.submit(add, Decimal(1))
+    tasks.submit("hello", EXACT_PREFIX)
     store.definitions()
     assert [task.needs.words for task in store.waiting({"add": 2})] == [{VALUES}, set()]
     assert [task.id for task in store.waiting({"add": 1}, {"add"})] == [plain]
     assert [task.needs for task in store.waiting({"hello": 1})] == [None]
     report = WorkerReport("w", "w", "small", 1, (), (), 0.0, "", "", ("tests.support.application_rig:add",))
     store.commit([], [Heard(report, "worker1", "")])
-    assert "(values): update" in tasks.explain(extended)
+    assert "(values/2): update" in tasks.explain(extended)
     assert "its turn" in tasks.explain(plain)
     store.commit([], [Heard(replace(report, abilities=(VALUES,)), "worker1", "")])
     assert "its turn" in tasks.explain(extended)
