@@ -1,5 +1,7 @@
 """Explains in one sentence what a task is waiting for, or why it has ended, for `task explain` and for timeouts.
 
+It also finds the waiting tasks that no worker can run, for the schedulers' health.
+
 The functions that return `Steps` are generators: they yield SQL statements and are sent the rows (see `storage.steps`).
 """
 
@@ -12,12 +14,17 @@ from rmqcluster.tasks.deadlocks import describe
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.model import Abilities, State
 from rmqcluster.tasks.protocol.messages import CONCURRENCY, VALUES
-from rmqcluster.tasks.protocol.queues import TIERS
+from rmqcluster.tasks.protocol.queues import PRIORITIES, TIERS
 from rmqcluster.tasks.separation import SEPARATIONS, concurrency_after, describe_sharing
 from rmqcluster.tasks.storage import catalog, records, waits
 from rmqcluster.tasks.storage.compatibility import may_read, query
-from rmqcluster.tasks.storage.schema import WORKERS
+from rmqcluster.tasks.storage.holds import IS_HELD
+from rmqcluster.tasks.storage.schema import DEFINITIONS, WORKERS
 from rmqcluster.tasks.storage.steps import Statement, Steps
+
+# A task is stranded if it has been due this long, and no worker that could run it has reported in that time. That
+# outlasts a worker's restart, whose imports may take two minutes.
+STRANDED_SECONDS = 150
 
 _LAST_HISTORY_LINE = "select at, reason from history where task = %s order by number desc limit 1"
 _CIRCUMSTANCES = """
@@ -30,9 +37,25 @@ _WORKERS = f"""
     select id, slots, takes_direct_offers, functions, secrets, draining from {WORKERS}
     where seen_at > now() - interval '10 seconds' and tier = any(%s)"""  # noqa: S608 - made of constants
 _ABILITIES = "select id, words from worker join worker_ability using (id, seen_at)"
+_ENABLED = f"select * from {DEFINITIONS} where enabled and {catalog.IS_DEFINED} order by name"  # noqa: S608
+# A draining worker counts as if it took tasks, because its successor probably will.
+_RECENT_WORKERS = f"""
+    select id, tier, functions, secrets, coalesce(words, '{{}}') as words, false as draining,
+        greatest(slots, draining::int) as slots, takes_direct_offers or draining as takes_direct_offers
+    from {WORKERS} left join worker_ability using (id, seen_at)
+    where seen_at > now() - interval '{STRANDED_SECONDS} seconds'"""  # noqa: S608
+# Selects those of the given definitions that have a task which has long been due. With `only_values`, that must be one
+# for which `records.HAS_VALUES` holds.
+_LONG_DUE = f"""
+    select name from unnest(%s::text[], %s::bool[]) as blocked (name, only_values), lateral (
+        select from task where definition = name and state = 'waiting' and cancel_by is null
+            and priority in {tuple(PRIORITIES)} and ready_at < now() - interval '{STRANDED_SECONDS} seconds'
+            and submitted_at < now() - interval '{STRANDED_SECONDS} seconds'
+            and (not only_values or {records.HAS_VALUES}) limit 1) as found
+    order by name"""  # noqa: S608
 # What each optional feature of a worker lets it do, as part of the sentence "no worker …".
 _FEATURE_PHRASES = {
-    VALUES: "can read its arguments, which are more than JSON",
+    VALUES: "can read its arguments, which have tuples, enums or keys that are not text",
     CONCURRENCY: "can run tasks in a shared slot",
 }
 
@@ -43,7 +66,7 @@ def explain(task: str) -> Steps[str]:
     If the task has not ended, and was separated from others in a shared slot (see `separation`), say that too.
     """
     columns = f"""id, definition, state, ready_at, cancel_by, {records.HAS_VALUES} as has_values,
-        {SEPARATIONS} as separations"""
+        {SEPARATIONS} as separations, {IS_HELD} as is_held"""
     row = yield from records.find(task, columns)
     explanation = yield from _explain_state(row)
     if not row.separations or State(row.state).is_final:
@@ -51,6 +74,25 @@ def explain(task: str) -> Steps[str]:
     definition = yield from catalog.definition(row.definition, or_deleted=True)
     sharing = describe_sharing(concurrency_after(row.separations, definition.concurrency))
     return f"{explanation}; it runs {sharing}, because it failed together with other tasks in a shared slot"
+
+
+def stranded() -> Steps[dict[str, str]]:
+    """Return the names of the definitions that have stranded tasks, each with what the workers lack."""
+    workers = yield Statement(_RECENT_WORKERS)
+    features = {worker.id: worker.words for worker in workers}
+    blockers = {}
+    only_values = []
+    for definition in map(catalog.of_row, (yield Statement(_ENABLED))):
+        tiers = TIERS[TIERS.index(definition.tier) :]
+        of_tier = [worker for worker in workers if worker.tier in tiers]
+        for has_values in (False, True):
+            needs = definition.needs_of(has_values=has_values) or Abilities()
+            if blocker := _slots_for(definition, needs, of_tier, features, f"worker of tier {', '.join(tiers)}")[1]:
+                blockers[definition.name] = blocker
+                only_values.append(has_values)
+                break
+    rows = (yield Statement(_LONG_DUE, (list(blockers), only_values))) if blockers else []
+    return {row.name: blockers[row.name] for row in rows}
 
 
 def _explain_state(row: Any) -> Steps[str]:
@@ -68,6 +110,9 @@ def _explain_state(row: Any) -> Steps[str]:
         )
     if row.state != State.WAITING:
         return f"{row.state} since {last_change.at:%H:%M:%S}: {deadlock or last_change.reason}"
+    if row.is_held:
+        choice = f"{Command('task release')} {row.id.hex}, or {Command('task cancel')} {row.id.hex}"
+        return f"waits: it may have run after the backup that was restored, and may run only once. Type {choice}"
     # Read it as a `Definition`, because the stored JSON may leave out settings that have their default.
     definition = yield from catalog.definition(row.definition, or_deleted=True)
     tiers = TIERS[TIERS.index(definition.tier) :]
@@ -106,7 +151,7 @@ def _slots_for(
     message, like "worker of tier large".
     """
     demands: list[tuple[Callable[[Any], Any], str]] = [
-        (lambda _: True, f"no {worker_phrase} was heard of within ten seconds"),
+        (lambda _: True, f"no {worker_phrase} has reported lately"),
         (
             lambda worker: not worker.draining,
             f"every {worker_phrase} is draining: start another, or read the log of the next",

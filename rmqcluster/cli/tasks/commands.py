@@ -19,7 +19,7 @@ from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import Session, command_options
 from rmqcluster.cli.tasks.definitions import dead, definitions
 from rmqcluster.cli.tasks.output import WAIT_SECONDS, opened, plain, show_table, word
-from rmqcluster.cli.tasks.selecting import cancel, list_tasks, retry
+from rmqcluster.cli.tasks.selecting import cancel, list_tasks, release, retry
 from rmqcluster.cli.terminal import echo_json, echo_result
 from rmqcluster.errors import ExitCode, WrongArgument
 from rmqcluster.operate.targets.choice import Endpoint
@@ -237,7 +237,7 @@ def grant(session: Session, role: str, as_json: bool) -> int:
     return echo_result(as_json, {"outcome": "done"}, f"{role} may submit, read and cancel tasks")
 
 
-for _command in (list_tasks, cancel, retry, definitions, dead):
+for _command in (list_tasks, cancel, retry, release, definitions, dead):
     task.add_command(_command)
 
 

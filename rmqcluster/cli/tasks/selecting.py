@@ -1,10 +1,11 @@
-"""The commands `task list`, `task cancel` and `task retry`, which select tasks by name, state and age.
+"""The commands `task list`, `cancel`, `retry` and `release`, which select tasks by name, state and age.
 
-`cancel` and `retry` ask before they change a selection. They also take one task's id instead, and then do not ask.
+The last three ask before they change a selection. They also take one task's id instead, and then do not ask.
 """
 
 import functools
 from collections.abc import Callable
+from dataclasses import replace
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -46,7 +47,7 @@ _OBSTACLES = {
 
 
 def _filter_options(function: F) -> F:
-    """Add `--name`, `--state`, `--older-than` and `--newer-than`. The command gets them as the filter `wanted`."""
+    """Add `--name`, `--state`, `--held`, `--older-than` and `--newer-than`. The command gets them as `wanted`."""
 
     @functools.wraps(function)
     def with_filter(*args: Any, names: tuple[str, ...], states: tuple[str, ...], **others: Any) -> Any:
@@ -54,7 +55,8 @@ def _filter_options(function: F) -> F:
 
         age_limits = others.pop("older_than"), others.pop("newer_than")
         ages = [None if seconds is None else timedelta(seconds=seconds) for seconds in age_limits]
-        return function(*args, wanted=TaskFilter(names, states, *ages), **others)
+        wanted = TaskFilter(names, states, ages[0], ages[1], others.pop("held"))
+        return function(*args, wanted=wanted, **others)
 
     state = click.Choice([state.value for state in State], case_sensitive=False)
     for option in (
@@ -70,6 +72,7 @@ def _filter_options(function: F) -> F:
             metavar="AGE",
             help="Select only tasks that were submitted longer ago than this, such as 7d.",
         ),
+        click.option("--held", is_flag=True, help="Select only tasks that a restore has held."),
         click.option(
             "--state", "states", type=state, multiple=True, help="Select only tasks in this state. May be repeated."
         ),
@@ -137,10 +140,27 @@ def retry(session: Session, id: str | None, wanted: "TaskFilter", options: RunOp
     return echo_result(options.as_json, {"task": new_id}, new_id)
 
 
+@click.command()
+@click.argument("id", required=False)
+@command_options(Endpoint.DATABASE)
+@_filter_options
+@run_options
+def release(session: Session, id: str | None, wanted: "TaskFilter", options: RunOptions) -> int:  # noqa: A002
+    """Let a task run that a restore has held, or all that are selected.
+
+    A restore holds the unfinished tasks with retries = 0, because they may have run after the backup was taken.
+    """
+    _check_choice(id, wanted)
+    with opened(session) as tasks:
+        selected = tasks.select_to_release(wanted if id is None else id)
+        options = options if id is None else replace(options, yes=True)
+        return _change_many(selected, tasks.release_selected, "release", "released", options)
+
+
 def _check_choice(task: str | None, wanted: "TaskFilter") -> None:
     """Raise WrongArgument unless either a task's id or a filter is given, but not both."""
     if (task is None) == wanted.is_empty:
-        raise WrongArgument("give either a task's ID, or any of --name, --state, --older-than and --newer-than")
+        raise WrongArgument("give either a task's ID, or any of --name, --state, --held, --older-than and --newer-than")
 
 
 def _plan_single(tasks: "Tasks", task: str, verb: str, options: RunOptions) -> int:

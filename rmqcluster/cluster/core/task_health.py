@@ -18,13 +18,15 @@ class TaskState(StrEnum):
     NO_BROKER = "no_broker"
     NO_LEADER = "no_leader"
     NO_WORKER = "no_worker"
+    NO_SUITABLE_WORKER = "no_suitable_worker"  # for some of the tasks that wait
+    HELD = "held"  # since a restore, some tasks wait for the operator
     WORKERS_STOPPED = "workers_stopped"
     WORKING = "working"
     UNKNOWN = "unknown"
 
     @property
     def is_fault(self) -> bool:
-        """Whether tasks are known to be unable to run. Workers that were stopped are no fault."""
+        """Whether some or all tasks are known to be unable to run. Workers that were stopped are no fault."""
         return self not in (TaskState.WORKERS_STOPPED, TaskState.WORKING, TaskState.UNKNOWN)
 
 

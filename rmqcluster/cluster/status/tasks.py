@@ -20,6 +20,8 @@ WORDS = {
     TaskState.NO_BROKER: "the scheduler cannot use the brokers",
     TaskState.NO_LEADER: "no scheduler leads",
     TaskState.NO_WORKER: "no worker takes tasks",
+    TaskState.NO_SUITABLE_WORKER: "some wait that no worker can run",
+    TaskState.HELD: "a restore has held some that may run only once",
     TaskState.WORKERS_STOPPED: "the workers are stopped",
     TaskState.WORKING: "healthy",
     TaskState.UNKNOWN: "unknown, as the schedulers do not report it",
@@ -28,6 +30,15 @@ _TO_CHECK = {
     TaskState.NO_DATABASE: "check that PostgreSQL runs, accepts the scheduler's password, and can write",
     TaskState.NO_BROKER: "check the scheduler's account and password",
     TaskState.NO_WORKER: "check that the workers run, can log in, and have disk room",
+}
+# The faults that concern only some tasks, each with what to do.
+_FOR_SOME = {
+    TaskState.NO_SUITABLE_WORKER: Advice(
+        "give the workers what is missing, or end those tasks: ", Command("task cancel --state waiting --name NAME")
+    ),
+    TaskState.HELD: Advice(
+        "cancel those that ran after the backup, and release the others: ", Command("task list --held")
+    ),
 }
 
 
@@ -43,6 +54,9 @@ def notes(picture: Picture) -> Iterator[Note]:
     if report.state is TaskState.WORKERS_STOPPED and report.has_lasted:
         yield Note(f"tasks: {tasks_word(health)}", harmless=True)
     if not (report.state.is_fault and report.has_lasted) or _has_known_cause(picture, report.state):
+        return
+    if advice := _FOR_SOME.get(report.state):
+        yield Note(f"tasks: {tasks_word(health)}", "other tasks run", advice, restarts_fix=True, essential=True)
         return
     what_to_check = _TO_CHECK.get(report.state, "check the schedulers")
     advice_by_kind = {

@@ -8,6 +8,7 @@ from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Sink
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.tasks.storage.compatibility import BEFORE_RESTORE
+from rmqcluster.tasks.storage.holds import HOLD
 from rmqcluster.tasks.storage.schema import ACCEPT, CREATE_SIDE_TABLES, GUARDS, LOCK, TABLES
 
 # Large objects are left out (-B), because their part of a dump would commit the transaction. Owners and
@@ -94,8 +95,8 @@ do $$ declare one text; begin
     end loop;
 end $$;
 """
-# Puts the tasks that were dispatched or running back to waiting, since no present worker has them. The new epoch
-# deposes the leading scheduler, which then reads everything again.
+# Puts the tasks that were dispatched or running back to waiting, since no present worker has them, and holds those
+# that may run only once. The new epoch deposes the leading scheduler, which then reads everything again.
 _RESUME = f"""
 reset all;
 set client_min_messages = error;
@@ -108,6 +109,7 @@ delete from worker;
 insert into audit (actor, what, subject) values ('restore', 'restored', 'the backup of %s');
 {CREATE_SIDE_TABLES}
 delete from worker_extension;
+{HOLD}
 {ACCEPT};
 """  # noqa: S608 - made of constants
 _COMMIT = f"\ncommit;\nselect '{_COMMITTED.decode()}';\n"

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 
-from rmqcluster.base.commands import ToolCommand, shell_word, with_names
+from rmqcluster.base.commands import Command, ToolCommand, shell_word, with_names
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.status.format import duration
 from rmqcluster.operate.backup import message_reports
@@ -156,7 +156,8 @@ def plan_text(backup: Archive, plan: RestorePlan) -> str:
                 f"tasks: {database.tasks}, definitions: {database.definitions}, other tables: {database.other_tables}"
             )
             lines.append(f"  overwrite  the task database ({counts}) with {saved_text}. CANNOT BE UNDONE")
-        lines.append("Tasks that had not ended at the time of the backup run again, even with retries = 0.")
+        lines.append("Tasks that had not ended at the time of the backup run again.")
+        lines.append(f"Those with retries = 0 are held until you release or cancel them: {Command('task list --held')}")
     if plan.messages:
         lines += message_reports.plan_lines(plan.messages)
     if plan.is_blocked:

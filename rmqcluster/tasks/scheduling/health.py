@@ -5,16 +5,20 @@ The probe runs on a thread of its own, so the scheduler can still answer while P
 
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from threading import Event
 
 import psycopg
 
+from rmqcluster.base.amounts import and_more
 from rmqcluster.cluster.core.task_health import SchedulerReport, TaskState
 from rmqcluster.errors import RmqclusterError
-from rmqcluster.tasks.storage.database import connect, translated
+from rmqcluster.tasks.explanation import stranded
+from rmqcluster.tasks.storage.database import connect, execute, translated
+from rmqcluster.tasks.storage.holds import IS_HELD
+from rmqcluster.tasks.storage.steps import drive, listed
 
 PROBE_SECONDS = 5.0  # the pause between probes while there is no fault
 FAULT_PROBE_SECONDS = 0.5  # the pause between probes during a fault, so that a recovery shows at once
@@ -24,8 +28,8 @@ GRACE_SECONDS = 20.0
 # the scheduler runs into it again within this time, and notes it anew.
 FAILURE_SECONDS = 4.0
 
-# Selects the fields of `HealthFacts`, in their order. Housekeeping deletes the rows of workers that have been silent
-# for a day, which is why the comments on those fields speak of a day.
+# Selects the first fields of `HealthFacts`, in their order. Housekeeping deletes the rows of workers that have been
+# silent for a day, which is why the comments on those fields speak of a day.
 _FACTS = """
     with reported as (select seen_at, slots, draining from worker left join worker_extension using (id, seen_at))
     select current_setting('transaction_read_only')::bool as is_read_only,
@@ -36,6 +40,10 @@ _FACTS = """
         case when not exists (select from reported where draining is not null) then exists (
             select from task join definition on definition.name = task.definition
             where state = 'waiting' and ready_at <= now() and enabled) end as is_task_due"""
+_HELD = f"""
+    select name, tasks from definition,
+        lateral (select count(*) as tasks from task where task.definition = name and {IS_HELD}) as held
+    where tasks > 0 order by name"""  # noqa: S608 - made of constants
 # This query detects a full disk, because it needs a small temporary file, and it leaves nothing behind. An idle
 # leader only rewrites existing pages, which still works on a full disk.
 _NEEDS_ROOM = "set work_mem = '64kB'; select count(*) from generate_series(1, 10000)"
@@ -52,6 +60,8 @@ class HealthFacts:
     # crash. None if no worker has reported for a day.
     was_last_worker_stopped: bool | None
     is_task_due: bool | None  # whether a task is waiting to run; read only if no worker has reported for a day
+    stranded: Mapping[str, str] = field(default_factory=dict)  # by definition: why no worker can run its due tasks
+    held: Mapping[str, int] = field(default_factory=dict)  # by definition: how many tasks a restore has held
 
 
 def read_facts(database: str) -> HealthFacts:
@@ -63,7 +73,11 @@ def read_facts(database: str) -> HealthFacts:
     with closing(connect(database, "rmqcluster health")) as connection, translated():
         with suppress(psycopg.errors.ConfigurationLimitExceeded):  # hitting temp_file_limit is not a full disk
             connection.execute(_NEEDS_ROOM)
-        return HealthFacts(*connection.execute(_FACTS).fetchall()[0])
+        return replace(
+            HealthFacts(*connection.execute(_FACTS).fetchall()[0]),
+            stranded=drive(stranded(), lambda step: execute(connection, listed(step))),
+            held=dict(connection.execute(_HELD).fetchall()),
+        )
 
 
 def judge(facts: HealthFacts, me: str, failure: SchedulerReport | None, *, has_broker: bool) -> SchedulerReport:
@@ -76,18 +90,25 @@ def judge(facts: HealthFacts, me: str, failure: SchedulerReport | None, *, has_b
         return SchedulerReport(TaskState.NO_DATABASE, "PostgreSQL is read-only", leads)
     if failure is not None:
         return replace(failure, leads=leads)
+    detail = ""
     if facts.leader is None:
         state = TaskState.NO_LEADER
     elif leads and not has_broker:
         state = TaskState.NO_BROKER
-    elif facts.has_worker:
-        state = TaskState.WORKING
     # Having no worker is a fault only if the last one vanished without draining, or if a task is waiting for one.
-    elif facts.was_last_worker_stopped is False or facts.is_task_due:
+    elif not facts.has_worker and (facts.was_last_worker_stopped is False or facts.is_task_due):
         state = TaskState.NO_WORKER
+    elif facts.stranded:
+        name, blocker = min(facts.stranded.items())
+        state = TaskState.NO_SUITABLE_WORKER
+        detail = f"{name}{and_more(len(facts.stranded) - 1)}: {blocker}"
+    elif facts.held:
+        name, count = min(facts.held.items())
+        state = TaskState.HELD
+        detail = f"{count} of {name}" + (f", {sum(facts.held.values())} in all" if len(facts.held) > 1 else "")
     else:
-        state = TaskState.WORKERS_STOPPED
-    return SchedulerReport(state, leads=leads)
+        state = TaskState.WORKING if facts.has_worker else TaskState.WORKERS_STOPPED
+    return SchedulerReport(state, detail, leads)
 
 
 class HealthProbe:
@@ -120,8 +141,13 @@ class HealthProbe:
 
     def run(self, stopping: Event) -> None:
         """Probe until `stopping` is set."""
-        while not stopping.wait(FAULT_PROBE_SECONDS if self._newest.state.is_fault else PROBE_SECONDS):
+        while not stopping.wait(FAULT_PROBE_SECONDS if self._is_outage() else PROBE_SECONDS):
             self.probe()
+
+    def _is_outage(self) -> bool:
+        """Tell whether no task can run. A fault of only some tasks may last for days, and is not probed faster."""
+        state = self._newest.state
+        return state.is_fault and state not in (TaskState.NO_SUITABLE_WORKER, TaskState.HELD)
 
     def probe(self) -> None:
         """Read and judge the facts once. A change from one fault to another counts as the same outage."""

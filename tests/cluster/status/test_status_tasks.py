@@ -28,7 +28,7 @@ def test_only_a_lasting_fault_degrades_and_none_holds_up_a_rollout(state, has_la
     plain = status(store())
     judged = status(store(), tasks=TaskHealth(SchedulerReport(state, has_lasted=has_lasted)))
 
-    assert judged.exit_code == int(has_lasted and state.startswith("no_"))
+    assert judged.exit_code == int(has_lasted and state.startswith(("no_", "held")))
     assert judged.as_json()["tasks"] == state
     assert (judged.lacking, judged.not_whole) == (plain.lacking, plain.not_whole)
 

@@ -58,6 +58,7 @@ def test_a_new_demo_gets_accounts_queues_and_tasks_of_the_old_one():
         assert api("GET", "global-parameters/rmqcluster") == identity
         with Tasks(tasks.database(demo.directory)) as submitter:
             assert submitter.outcome(done) == greeting
+            assert "1 task released" in demo.run("--demo", "task", "release", running)
             assert submitter.wait(running, PATIENCE_SECONDS).output == b"again\n"
         again = demo.json("--demo", "restore", str(file), "--plan")
         assert ({row["effect"] for row in again["definitions"]}, again["replicas"]) == ({"keep"}, [])

@@ -3,16 +3,19 @@
 
 from contextlib import closing
 from dataclasses import replace
+from datetime import timedelta
+from itertools import product
 from unittest.mock import Mock
 
 import pytest
 
 from rmqcluster.cluster.core.task_health import TaskState
-from rmqcluster.tasks.protocol.messages import WorkerReport
+from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.protocol.messages import Ticket, WorkerReport
 from rmqcluster.tasks.scheduling.health import GRACE_SECONDS, HealthFacts, HealthProbe, judge, read_facts
 from rmqcluster.tasks.scheduling.store import PostgresStore
 from rmqcluster.tasks.storage.database import connect
-from tests.support.application_rig import add, filled, server, tasks, url_of  # noqa: F401
+from tests.support.application_rig import add, filled, greet, server, tasks, url_of  # noqa: F401
 
 FINE = HealthFacts(False, "me", True, False, None)
 REPORT = WorkerReport("worker", "host", "small", 1, (), (), 0.0, "")
@@ -78,3 +81,51 @@ def test_a_wrong_password_and_a_read_only_database_are_named(filled):
         report = probed(filled.url)
         connection.execute("alter role current_user reset default_transaction_read_only")
     assert (report.state, report.detail) == ("no_database", "PostgreSQL is read-only")
+
+
+ABLE = replace(REPORT, functions=(greet.reference,), secrets=("api_key",), trusts="scheduler")
+OTHER = replace(REPORT, worker="other", trusts="scheduler")
+
+
+@pytest.mark.proves("T14")
+@pytest.mark.parametrize(
+    ("name", "reports", "due_seconds", "missing"),
+    [
+        ("greet", {OTHER: 0}, 200, f"has the function {greet.reference}"),
+        ("greet", {replace(ABLE, secrets=()): 0}, 200, "has the secret api_key"),
+        ("big", {OTHER: 0}, 200, "no worker of tier large"),
+        ("greet", {replace(ABLE, trusts="another"): 0}, 200, "RMQCLUSTER_SCHEDULER_USER"),
+        ("greet", {ABLE: 200, OTHER: 0}, 200, "has the function"),
+        ("hello", {replace(REPORT, draining=True): 200}, 200, "no worker of tier small"),
+        # A new function is being deployed, the only worker with it restarts or drains, or that worker is busy.
+        ("greet", {OTHER: 0}, 100, ""),
+        ("greet", {ABLE: 100, OTHER: 0}, 9000, ""),
+        ("greet", {replace(ABLE, draining=True, slots=0, trusts=""): 0, OTHER: 0}, 9000, ""),
+        ("greet", {replace(ABLE, granted=(Ticket("busy", 1, ""),)): 0}, 9000, ""),
+    ],
+)
+def test_a_task_that_no_worker_can_run_is_a_fault(filled, tasks, name, reports, due_seconds, missing):
+    tasks.apply([Definition("big", "big", tier="large")])
+    with closing(connect(filled.url, "leader")) as connection:
+        connection.execute("update scheduler set until = '-infinity'")
+        store = PostgresStore(connection, "me", "scheduler")
+        assert store.lead()
+        store.commit([], [Mock(message=report, account="worker1") for report in reports])
+        connection.execute("update scheduler set until = now() + interval '1 hour'")
+        for (report, age), table in product(reports.items(), ("worker", "worker_extension", "worker_ability")):
+            connection.execute(
+                f"update {table} set seen_at = seen_at - interval '{age} s' where id = %s", [report.worker]
+            )
+        submitted = tasks.submit(name, not_before=timedelta(days=-1))
+        connection.execute(f"update task set submitted_at = now() - interval '{due_seconds} s'")
+
+    report = probed(filled.url)
+    assert report.state == ("no_suitable_worker" if missing else "working")
+    assert missing in report.detail
+    assert report.detail.startswith(f"{name}: " if missing else "")
+
+    tasks.enable(name, enabled=False)
+    assert not probed(filled.url).state.is_fault
+    tasks.enable(name, enabled=True)
+    tasks.cancel(submitted)
+    assert not probed(filled.url).state.is_fault
