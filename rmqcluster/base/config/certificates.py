@@ -71,7 +71,7 @@ def check(tls: TlsSettings, host: str | None) -> None:
         raise ConfigurationError(f"{table.TLS_CA.name}: {tls.ca} is damaged; give a PEM file") from error
     client.check_hostname = host is not None
     try:
-        names = _shake_hands(client, server, host)
+        names = shake_hands(client, server, host)
     except ssl.SSLError as error:
         raise ConfigurationError(f"{table.TLS_CERT.name}: {tls.cert} {_why_refused(error, tls.ca, host)}") from error
     if (
@@ -119,7 +119,7 @@ def _read_pem(setting: str, path: Path) -> bytes:
     return content
 
 
-def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext, host: str | None) -> set[str]:
+def shake_hands(client: ssl.SSLContext, server: ssl.SSLContext, host: str | None) -> set[str]:
     """Run a TLS handshake in memory, and return the alternative names in the server's certificate. Raises SSLError."""
     to_server = ssl.MemoryBIO()
     to_client = ssl.MemoryBIO()

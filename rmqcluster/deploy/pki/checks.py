@@ -6,21 +6,19 @@ rest.
 
 import ssl
 from collections.abc import Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from rmqcluster.base.config.certificates import dns_names
+from rmqcluster.base.config.certificates import dns_names, shake_hands
 from rmqcluster.base.config.public_certificate import usable_names
 from rmqcluster.deploy.pki import pem
 from rmqcluster.deploy.pki.model import Leaf, PemFiles, PublicCertificate, Trust
 from rmqcluster.errors import ConfigurationError
 
 _WRONG_HOST = (62, 64)  # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
-_FLIGHTS = 3  # how often each side gets a turn during a handshake
 
 
 def check(files: PemFiles, leaf: Leaf) -> Trust:
@@ -78,7 +76,7 @@ def verify_public(public: PublicCertificate, ca: Path | None) -> None:
     try:
         server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server.load_cert_chain(public.cert, public.key)
-        _shake_hands(public.names[0].replace("*", "any"), server, ssl.create_default_context(cafile=ca))
+        shake_hands(ssl.create_default_context(cafile=ca), server, public.names[0].replace("*", "any"))
     except ssl.SSLError as error:
         trusted = ca or "this host's CAs"
         raise ConfigurationError(
@@ -195,23 +193,10 @@ def _contexts(files: PemFiles, *, is_client: bool) -> tuple[ssl.SSLContext, ssl.
     return server, client
 
 
-def _shake_hands(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
-    """Perform a TLS handshake in memory, in which the client asks for `host`. Raises ssl.SSLError if it fails."""
-    to_server = ssl.MemoryBIO()
-    to_client = ssl.MemoryBIO()
-    ends = (
-        client.wrap_bio(to_client, to_server, server_hostname=host),
-        server.wrap_bio(to_server, to_client, server_side=True),
-    )
-    for end in ends * _FLIGHTS:
-        with suppress(ssl.SSLWantReadError):
-            end.do_handshake()
-
-
 def _is_valid_for(host: str, server: ssl.SSLContext, client: ssl.SSLContext) -> bool:
     """Tell whether the client accepts the server under this name. Other failures raise ssl.SSLError."""
     try:
-        _shake_hands(host.replace("*", "any"), server, client)
+        shake_hands(client, server, host.replace("*", "any"))
     except ssl.SSLError as error:
         if getattr(error, "verify_code", None) in _WRONG_HOST:
             return False

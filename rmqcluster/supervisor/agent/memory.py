@@ -88,7 +88,6 @@ class Memory:
     confirmed: tuple[str, float] = ("", 0.0)  # the operation's id at the last extra reading of its record, and when
     ending: EndOperation | None = None  # the end of our last operation, which is resent until its record is gone
     held: tuple[Operation, float] | None = None  # the operation that this member carries out, and its deadline
-    left_open: str = ""  # no longer set; released code may pass it
     unlisted_replicas: frozenset[str] = frozenset()  # of an unfinished recovery, whose next attempt finds them listed
     queues: QueueReport | None = None  # the last queue inspection; None if there is none, or it is outdated
     queues_at: float = 0.0  # when that inspection began
