@@ -9,8 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from rmqcluster.base.commands import Here, Shell, shell_word
-from rmqcluster.base.config.container_setup import ContainerSetup, container_setup
-from rmqcluster.base.config.container_shell import container_shell
+from rmqcluster.base.config.container_setup import ContainerSetup, container_setup, container_shell
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE, DESTINATIONS_VARIABLE, STACK_VARIABLE
 

@@ -20,10 +20,12 @@ from rmqcluster.base.config.sources import Reader
 from rmqcluster.broker.admin import inside_api
 from rmqcluster.broker.admin.admin_api import as_administrator, explained
 from rmqcluster.broker.admin.listings import get_listing
-from rmqcluster.broker.admin.logins import Logins
+from rmqcluster.broker.admin.logins import Logins, monitor_logins
 from rmqcluster.broker.conf.endpoints import amqps_context, amqps_port, management_endpoint
 from rmqcluster.broker.http import LISTING_BYTES_MAX, LOOPBACK, ApiClosed, ManagementClient, as_rows
 from rmqcluster.broker.node.remote import Remote
+from rmqcluster.cluster.control import members
+from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, RmqclusterError, TooLarge
@@ -33,6 +35,8 @@ if TYPE_CHECKING:  # few commands need pika
     from rmqcluster.client.servers import Servers
 
 Answer = TypeVar("Answer")
+
+ASKED_MAX = 2  # how many of the brokers that Redis lists as running are tried
 
 
 def preferring(nodes: Iterable[str], *favorites: str | None) -> list[str]:
@@ -216,3 +220,27 @@ def application_login(session: Session) -> tuple[str, str] | None:
     rows = (row for row in accounts_in(reader.values) if reader.optional(row.user) == account.name)
     file = next((reader.file_of(row.password) for row in rows), None)
     return account.name, FilePassword.of(password, file.absolute()) if file else password
+
+
+def ask_a_broker(
+    session: Session,
+    view: StoreView | None,
+    path: str,
+    seconds: float,
+    without: frozenset[str] = frozenset(),
+    *,
+    prefer: Logins = (),
+) -> object:
+    """GET `path` from the master's broker, or else from another running one. Raises BrokerUnavailable.
+
+    At most ASKED_MAX brokers are tried. But without a `view` of Redis, every broker that this machine knows may be
+    asked. The nodes in `without` never are. The logins in `prefer` are tried before the monitoring account.
+    """
+    if not session.settings.cookie:
+        raise BrokerUnavailable("the brokers' cookie is not configured here (RABBITMQ_ERLANG_COOKIE)")
+    candidates = session.brokers.keys() - without
+    if view is None:
+        nodes = sorted(candidates)
+    else:
+        nodes = preferring(candidates & members.broker_views(view).keys(), view.master)[:ASKED_MAX]
+    return read_api(session, nodes, [*prefer, *monitor_logins(session.settings)], path, seconds)

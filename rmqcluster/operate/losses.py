@@ -28,9 +28,8 @@ from rmqcluster.cluster.core.queues.single_copies import OnlyCopies
 from rmqcluster.cluster.status.format import in_full, shown
 from rmqcluster.cluster.status.queue_problems import queue_rows
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.operate.broker_choice import evaluator, members_cookie, read_api
+from rmqcluster.operate.broker_choice import ask_a_broker, evaluator, members_cookie, read_api
 from rmqcluster.operate.khepri import read_plugins
-from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.session import Session
 
 # Both listings are needed: with totals, 4.2 leaves out the queues that are down, and without them 3.10 names no

@@ -12,7 +12,7 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.status.queue_problems import PATH, Queue, queue_rows, queues_of
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.operate.management import ask_a_broker
+from rmqcluster.operate.broker_choice import ask_a_broker
 from rmqcluster.operate.session import Session
 
 READ_SECONDS = 10.0

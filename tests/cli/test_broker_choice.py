@@ -10,10 +10,9 @@ from rmqcluster.broker.http import ManagementClient
 from rmqcluster.cli.watch.doctor import _asking_once
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.operate.broker_choice import administrator, first_evaluation, preferring
+from rmqcluster.operate.broker_choice import administrator, ask_a_broker, first_evaluation, preferring
 from rmqcluster.operate.doctor_brokers import connection_limits
 from rmqcluster.operate.losses import classic_queues
-from rmqcluster.operate.management import ask_a_broker
 from rmqcluster.operate.queue_listing import list_queues
 
 A, B, C = NODES = tuple(f"rabbit@{host}" for host in "abc")

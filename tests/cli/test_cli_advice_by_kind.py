@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.base.commands import Advice, Command, Here, ServiceCommand, Shell
-from rmqcluster.base.config import container_setup, container_shell
+from rmqcluster.base.config import container_setup
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.steps import LineKind, split_steps
 from rmqcluster.cli import main, shell
@@ -60,7 +60,7 @@ def kind(request, monkeypatch, tmp_path):
     if request.param in ("compose", "stack"):
         mounts = tmp_path / "mountinfo"
         mounts.write_text(f"9 8 8:1 /var/lib/docker/containers/{CONTAINER:0<64}/hostname /etc/hostname rw\n")
-        monkeypatch.setattr(container_shell, "MOUNTS", mounts)
+        monkeypatch.setattr(container_setup, "MOUNTS", mounts)
         monkeypatch.setattr(os, "getppid", lambda: 0)
         monkeypatch.setenv("RMQCLUSTER_SETUP", request.param)
         monkeypatch.setenv("COMPOSE_PROJECT_NAME", "shop")

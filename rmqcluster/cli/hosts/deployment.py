@@ -9,7 +9,7 @@ from rmqcluster.base.config import table
 from rmqcluster.cli import rollout, routes
 from rmqcluster.cli.app_environment import AppEnvironment
 from rmqcluster.cli.deployment import ClusterDeployment, refuse_options
-from rmqcluster.cli.hosts import changes, cleaning, clients, logs
+from rmqcluster.cli.hosts import changes, clients, logs
 from rmqcluster.cli.log_lines import LogQuery
 from rmqcluster.cli.named_cluster import running_command
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
@@ -87,7 +87,7 @@ class SshHosts(ClusterDeployment[SshTarget]):
         return changes.down(self.target, options)
 
     def clean(self, typed_name: str | None, options: RunOptions) -> int:
-        return cleaning.clean(self.target, typed_name, options)
+        return changes.clean(self.target, typed_name, options)
 
     def logs(self, query: LogQuery) -> int:
         return logs.show(self.target.fleet(), query)

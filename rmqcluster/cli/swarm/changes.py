@@ -5,6 +5,7 @@ the stack's containers.
 """
 
 import os
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
@@ -13,10 +14,10 @@ from pathlib import Path
 from rmqcluster.base.commands import ADOPT, STATUS, UP, Command
 from rmqcluster.base.config.table import SIZE
 from rmqcluster.base.steps import to_paste
-from rmqcluster.cli import rollout
+from rmqcluster.cli import questions, rollout
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import Question, RunOptions, confirm
-from rmqcluster.cli.swarm import addresses, host_labels, opening
+from rmqcluster.cli.swarm import addresses, opening
 from rmqcluster.cli.swarm.opening import ask, place
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
@@ -38,6 +39,7 @@ from rmqcluster.deploy.swarm.deploy import (
     replaced_secrets,
     rotation,
     taken_over,
+    tls,
     up,
     validation,
 )
@@ -45,9 +47,11 @@ from rmqcluster.deploy.swarm.deploy.deployment import deployed_members, stack_pl
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, Inside
 from rmqcluster.deploy.swarm.deploy.overlay import OverlayGuard
 from rmqcluster.deploy.swarm.deploy.platform import SwarmPlatform
+from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.images import app_context, image_changes
-from rmqcluster.deploy.swarm.project import app_settings, environment, publishing
+from rmqcluster.deploy.swarm.project import app_settings, environment, new_hosts, publishing
 from rmqcluster.deploy.swarm.project import wanted as project
+from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError, ExitCode, OperationRefused
 from rmqcluster.operate.targets.stack import StackTarget
 
@@ -135,7 +139,7 @@ def roll_out(
         try:
             as_written = opening.own_project(target, inside.engine)
             stack_project = as_written.having(edits)
-            host_labels.offer(inside.engine, stack_project, options)
+            offer_host_labels(inside.engine, stack_project, options)
             prepared = up.prepare(stack_project, inside.engine)
             reclaimed, notes = (
                 reclaim.edits(inside.engine, prepared, os.environ) if options.reclaim_volumes else ({}, [])
@@ -285,3 +289,23 @@ def _where(inside: Inside) -> str:
 def _say_addresses(inside: Inside, stack_project: project.Project, is_adopting: bool) -> None:
     """Print the end of the output of `up`: how to connect, or first how to adopt."""
     say(ADOPTION_PENDING.format(ADOPT) if is_adopting else addresses.closing(inside.engine, stack_project))
+
+
+def offer_host_labels(engine: Engine, project: Project, options: PlanOptions) -> None:
+    """Label three unlabelled hosts if the operator agrees. Otherwise, the checks of `up` print the commands."""
+    can_agree = not options.only_plan and (options.yes or sys.stdin.isatty())
+    if not can_agree or engine.swarm_trouble() or engine.services(project.stack):
+        return
+    stack = tls.settled(project, engine).render()
+    proposal = new_hosts.proposed_labels(stack, engine.nodes())
+    # Where data exists, as in a recreated Swarm, each member has to return to the host that has its volume.
+    has_data = options.reclaim_volumes or any(volume.get("external") for volume in stack["volumes"].values())
+    if not proposal or has_data or engine.has_volumes(project.stack):
+        return
+    say("The hosts need labels, which decide where each member and worker runs:")
+    for node, labels in proposal:
+        say(f"  {node.name}: {', '.join(labels)}")
+    if options.yes or questions.confirm("Add these labels?", abort=False, err=True):
+        for node, labels in proposal:
+            engine.label_node(node.id, labels)
+        say("The hosts are labelled.")

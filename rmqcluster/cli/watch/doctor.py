@@ -26,12 +26,12 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
+from rmqcluster.operate.broker_choice import ask_a_broker
 from rmqcluster.operate.doctor_brokers import USER_LIMITS, connection_limits, federation_links, logins, management_api
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_policies import queue_policies
 from rmqcluster.operate.doctor_queues import QUEUES, delivery_limits
 from rmqcluster.operate.doctor_run import SECONDS_VARIABLE, Check, as_they_come
-from rmqcluster.operate.management import ask_a_broker
 
 if TYPE_CHECKING:
     from rmqcluster.operate.targets.stack import StackTarget

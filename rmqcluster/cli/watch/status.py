@@ -24,7 +24,7 @@ from rmqcluster.cluster.status.tasks import database_word
 from rmqcluster.cluster.status.text import health_text, member_table, member_word, redis_word, status_text
 from rmqcluster.cluster.status.warnings import needs_attention, total, warnings_text
 from rmqcluster.errors import BrokerUnavailable, ExitCode
-from rmqcluster.operate.management import ask_a_broker
+from rmqcluster.operate.broker_choice import ask_a_broker
 from rmqcluster.operate.waiting import MEMBERS_SECONDS, limit_in_words, wait_for_members
 
 if TYPE_CHECKING:

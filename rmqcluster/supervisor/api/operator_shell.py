@@ -8,8 +8,7 @@ import os
 from pathlib import Path
 
 from rmqcluster.base.commands import Shell, shell_word
-from rmqcluster.base.config.container_setup import ContainerSetup
-from rmqcluster.base.config.container_shell import container_shell
+from rmqcluster.base.config.container_setup import ContainerSetup, container_shell
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE, ClusterKind, cluster_kind_of

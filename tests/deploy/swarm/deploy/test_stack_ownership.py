@@ -147,7 +147,7 @@ def test_a_stack_that_appears_while_up_waits_is_not_taken_over(stack, typed, mon
         stack.there |= services
         stack.known_secrets |= secrets
 
-    monkeypatch.setattr(swarm_changes.host_labels, "offer", deploy_meanwhile)
+    monkeypatch.setattr(swarm_changes, "offer_host_labels", deploy_meanwhile)
 
     assert FOREIGN in typed("up --yes")[1]
     assert stack.changes == []
