@@ -430,7 +430,7 @@ def check_same(sent: Any, arrived: Any, where: str = "it", convertible: tuple[ty
     elif isinstance(sent, dict | list | tuple):
         is_same = isinstance(arrived, dict if isinstance(sent, dict) else list | tuple) and len(sent) == len(arrived)
         if is_same:
-            parts = _contents if not isinstance(sent, dict) or not isinstance(sent, convertible) else dict.values
+            parts: Any = dict.values if isinstance(sent, dict) and isinstance(sent, convertible) else _contents
             for item, arrived_item in zip(parts(sent), parts(arrived), strict=True):
                 check_same(item, arrived_item, where, convertible)
     elif isinstance(sent, set | frozenset):

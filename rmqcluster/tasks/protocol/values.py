@@ -166,7 +166,7 @@ def _untyped(packed: Any, has_tags: bool) -> Any:
         return [_untyped(item, has_tags) for item in packed]
     if isinstance(packed, dict):
         if len(packed) == 1 and packed.keys() <= COLLECTION_TAGS.keys():
-            return _untyped(*packed.values(), has_tags)
+            return _untyped(next(iter(packed.values())), has_tags)
         keys = (_untyped(key, has_tags) for key in packed)
         names = (key if isinstance(key, str) else _dumps(key) for key in keys)
         return {name: _untyped(item, has_tags) for name, item in zip(names, packed.values(), strict=True)}
