@@ -31,14 +31,13 @@ _TO_CHECK = {
     TaskState.NO_BROKER: "check the scheduler's account and password",
     TaskState.NO_WORKER: "check that the workers run, can log in, and have disk room",
 }
-# The faults that concern only some tasks, each with what to do.
+# The faults that concern only some tasks, each with what to do and the command for that.
 _FOR_SOME = {
-    TaskState.NO_SUITABLE_WORKER: Advice(
-        "give the workers what is missing, or end those tasks: ", Command("task cancel --state waiting --name NAME")
+    TaskState.NO_SUITABLE_WORKER: (
+        "give the workers what is missing, or end those tasks: ",
+        Command("task cancel --state waiting --name NAME"),
     ),
-    TaskState.HELD: Advice(
-        "cancel those that ran after the backup, and release the others: ", Command("task list --held")
-    ),
+    TaskState.HELD: ("cancel those that ran after the backup, and release the others: ", Command("task list --held")),
 }
 
 
@@ -55,7 +54,8 @@ def notes(picture: Picture) -> Iterator[Note]:
         yield Note(f"tasks: {tasks_word(health)}", harmless=True)
     if not (report.state.is_fault and report.has_lasted) or _has_known_cause(picture, report.state):
         return
-    if advice := _FOR_SOME.get(report.state):
+    if report.state in _FOR_SOME:
+        advice = Advice(*_FOR_SOME[report.state])
         yield Note(f"tasks: {tasks_word(health)}", "other tasks run", advice, restarts_fix=True, essential=True)
         return
     what_to_check = _TO_CHECK.get(report.state, "check the schedulers")
