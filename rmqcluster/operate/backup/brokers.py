@@ -1,28 +1,35 @@
 """Handles the requests that backup and restore send to the brokers; `REQUESTS` lists them.
 
 Arguments and answers are JSON, because on Swarm this code runs in a member's container.
+
+When a setting closes the management API to HTTP requests, the handlers work through the Erlang cookie.
 """
 
-from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
-from rmqcluster.broker.admin.admin_api import AdminApi, common_plugins, listed_plugins
+from rmqcluster.broker.admin import inside_api
+from rmqcluster.broker.admin.admin_api import REPLY_SECONDS, AdminApi, common_plugins, listed_plugins
 from rmqcluster.broker.argument_types import EXACT, TYPED
 from rmqcluster.broker.definitions.export import without_helpers
-from rmqcluster.broker.erlang import as_json, json_call
+from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.broker.http import ApiClosed
+from rmqcluster.broker.replicas import disks, inspection
+from rmqcluster.cluster.core.placement import no_room
+from rmqcluster.cluster.core.queues.room import DiskRoom
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.backup import exact
 from rmqcluster.operate.backup.contents import Row
-from rmqcluster.operate.backup.inside import InsideAdminApi
-from rmqcluster.operate.backup.replica_room import fitting
 from rmqcluster.operate.backup.rings import IN_TURN
 from rmqcluster.operate.broker_choice import evaluate_instead, evaluator, first_known, members_cookie
 from rmqcluster.operate.session import Session
+
+_ADD_REPLICA = function("backup/add_replica")
 
 GROW_SECONDS = 30.0
 GROW_POLL_SECONDS = 1.0  # A queue accepts only one new replica at a time, so adding one is retried.
@@ -30,6 +37,36 @@ GROW_POLL_SECONDS = 1.0  # A queue accepts only one new replica at a time, so ad
 EXACT_ROWS = "exact rows"
 EXCHANGE_TYPES = "exchange types"
 _TYPED_AT_ONCE = 100  # rows with typed arguments in one import
+
+COUNT_SECONDS = 10.0  # how long to wait for message counts; a new queue reports its count within 5 s
+Replica = Mapping[str, str]  # with the keys "vhost", "name" and "node"
+Counts = Mapping[tuple[str, str], int]  # messages by virtual host and name
+
+
+class InsideAdminApi(AdminApi):
+    """An `AdminApi` that evaluates Erlang inside the broker instead of sending HTTP requests.
+
+    `evaluate` takes an expression and returns its result. It raises BrokerUnavailable if that fails.
+    """
+
+    def __init__(self, settings: Settings, address: str, evaluate: Callable[[str], Any]) -> None:
+        super().__init__(settings, address)
+        self._evaluate = evaluate
+
+    def add_replica(self, vhost: str, queue: str, node: str) -> None:
+        expression = json_call(_ADD_REPLICA, as_json(vhost), as_json(queue), as_json(node))
+        self._change(expression, f"a replica of {printable(queue, 80)} on {node}")
+
+    def _get(self, path: str, seconds: float = REPLY_SECONDS) -> Any:
+        return self._evaluate(inside_api.reading(path, seconds))
+
+    def _import(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]], what: str) -> None:
+        self._change(json_call(exact.IMPORT, TYPED, as_json(definitions)), what)
+
+    def _change(self, expression: str, subject: str) -> None:
+        """Evaluate an expression that returns "" on success, and raise CommandFailed with its reason otherwise."""
+        if reason := self._evaluate(expression):
+            raise CommandFailed(f"RabbitMQ refused {subject}: {printable(str(reason), 300)}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +171,7 @@ def _import(broker: _Broker, section: str, rows: list[Row]) -> None:
 
 def _grow(broker: _Broker, replicas: list[dict[str, str]]) -> None:
     """Add those of the replicas that fit on their members' disks, and then raise CommandFailed if any did not fit."""
-    allowed, refusal = fitting(replicas, broker.api.message_counts, broker.evaluate, broker.node)
+    allowed, refusal = fitting_replicas(replicas, broker.api.message_counts, broker.evaluate, broker.node)
     for replica in allowed:
         add_replica = partial(broker.api.add_replica, replica["vhost"], replica["name"], replica["node"])
         Retry(GROW_SECONDS, GROW_POLL_SECONDS, (CommandFailed,)).call(add_replica)
@@ -149,3 +186,41 @@ REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "declare": _declare,
     "grow": _grow,
 }
+
+
+def fitting_replicas(
+    replicas: Sequence[Replica], count: Callable[[], Counts], evaluate: Callable[[str], object], node: str
+) -> tuple[list[Replica], str]:
+    """Return the replicas that may be added, and the reason why the others may not ("" if there is none).
+
+    `count` returns the number of messages in each queue, and `evaluate` evaluates Erlang on the broker of `node`. An
+    empty queue needs no room, so a restore into a new cluster measures no disk and needs no cookie. If a queue is not
+    known to be empty and the broker's inspection does not list it, its replicas are left out without a reason.
+    """
+    counts: dict[tuple[str, str], int] = {}
+
+    def are_counted() -> bool:
+        counts.update(count())
+        return all(_queue(replica) in counts for replica in replicas)
+
+    Retry(COUNT_SECONDS, 1.0).until(are_counted)
+    allowed = [replica for replica in replicas if counts.get(_queue(replica)) == 0]
+    if len(allowed) == len(replicas):
+        return allowed, ""
+    report = inspection.parse(evaluate(inspection.EXPRESSION), node)
+    room = DiskRoom(replace(report, disks=disks.parse(evaluate(disks.EXPRESSION), node)))
+    withheld = []
+    queues = {(queue.vhost, queue.name): queue for queue in report.queues}
+    for replica in replicas:
+        if counts.get(_queue(replica)) == 0 or (queue := queues.get(_queue(replica))) is None:
+            continue
+        if room.with_room(queue, [replica["node"]]):
+            room.reserve(queue, replica["node"])
+            allowed.append(replica)
+        else:
+            withheld.append(room.withhold(queue, [replica["node"]]))
+    return allowed, no_room(withheld) if withheld else ""
+
+
+def _queue(replica: Replica) -> tuple[str, str]:
+    return replica["vhost"], replica["name"]

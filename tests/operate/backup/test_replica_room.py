@@ -1,7 +1,7 @@
 """A restore adds no replica that would raise a disk alarm."""
 
 from rmqcluster.broker.replicas import disks, inspection
-from rmqcluster.operate.backup.replica_room import fitting
+from rmqcluster.operate.backup.brokers import fitting_replicas
 
 A, B = "rabbit@a", "rabbit@b"
 GIB = 2**30
@@ -19,7 +19,7 @@ def test_replicas_are_added_while_they_fit():
     answers = {inspection.EXPRESSION: {**cluster, "queues": rows}, disks.EXPRESSION: {A: disk, B: disk}}
     counts = {("/", name): 1 for name in sizes}
 
-    allowed, refusal = fitting([replica(name) for name in sizes], counts.copy, answers.__getitem__, A)
+    allowed, refusal = fitting_replicas([replica(name) for name in sizes], counts.copy, answers.__getitem__, A)
 
     assert allowed == [replica("first"), replica("small")]
     assert f"/ second needs 2.7 GiB on {B}, which has 1.3 GiB left" in refusal
@@ -28,4 +28,4 @@ def test_replicas_are_added_while_they_fit():
 def test_an_empty_queue_is_not_measured():
     wanted = [replica("empty")]
 
-    assert fitting(wanted, lambda: {("/", "empty"): 0}, {}.__getitem__, A) == (wanted, "")
+    assert fitting_replicas(wanted, lambda: {("/", "empty"): 0}, {}.__getitem__, A) == (wanted, "")

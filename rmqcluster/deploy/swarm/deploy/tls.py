@@ -9,6 +9,9 @@ unrelated, and parses a variable of `.env`. A *leaf* says which host names a ser
 
 The functions raise ConfigurationError, and change nothing but the directory of the local CA. They import `pki` only
 when they need it, because the members' image has no `cryptography`.
+
+A stack may also have a *public certificate*. This is an optional second certificate, usually from a public CA. The
+members offer it to clients outside the stack that ask for one of its names.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,17 +21,25 @@ from pathlib import Path
 
 from rmqcluster.base.commands import DOWN_UP, UP, Command
 from rmqcluster.base.config import parse
+from rmqcluster.base.config.certificates import dns_names
 from rmqcluster.deploy.pki import provided
-from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles
+from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, PemFiles, PublicCertificate
 from rmqcluster.deploy.pki.provided import ProvidedFiles, authority_change_steps
 from rmqcluster.deploy.rollout.tls import TlsStage
 from rmqcluster.deploy.swarm.compose.stack_file import role
-from rmqcluster.deploy.swarm.deploy import public_certificate
-from rmqcluster.deploy.swarm.deploy.public_certificate import pem_file
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, MEMBERS, POSTGRES_ROLE, PROXY, REDIS_ROLE, Node, Service
 from rmqcluster.deploy.swarm.project import preflight, proxy_wiring, tls_stages
-from rmqcluster.deploy.swarm.project.tls_stages import GENERATED, GIVEN, ORIGIN, TlsSetup
+from rmqcluster.deploy.swarm.project.tls_stages import (
+    GENERATED,
+    GIVEN,
+    ORIGIN,
+    PUBLIC,
+    PUBLIC_NAMES,
+    STAGE_LABEL,
+    TlsSetup,
+    having_role,
+)
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.wiring import given
 from rmqcluster.errors import ConfigurationError
@@ -88,7 +99,7 @@ def settled(project: Project, engine: Engine) -> Project:
         origin = GENERATED
         files = _generated_files(project, engine, services)
         trust = {leaf.name: check(files[leaf.name], leaf) for leaf in _leaves(project, ())}
-    setup = TlsSetup(stage, project.wanted_tls, files, trust, origin, public_certificate.wanted(project, services))
+    setup = TlsSetup(stage, project.wanted_tls, files, trust, origin, wanted_public(project, services))
     _refuse_other_certificates(project, setup, services)
     return replace(project, tls=_with_later_hosts(project, setup, engine.nodes()) if origin == GENERATED else setup)
 
@@ -120,7 +131,7 @@ def warnings(project: Project, services: Mapping[str, Service]) -> Iterator[str]
     variables = project.variables
     if project.tls is None:
         return
-    yield from public_certificate.warnings(project.tls, services)
+    yield from public_name_warnings(project.tls, services)
     if project.tls.unnamed_hosts and project.has_proxy and project.render()["services"][PROXY]["ports"]:
         yield (
             f"clients cannot verify the proxy at {', '.join(project.tls.unnamed_hosts)}, because the certificates are "
@@ -280,3 +291,29 @@ def refuse_unless_generated(project: Project) -> None:
         )
     if not is_generated(project):
         raise ConfigurationError(f"the certificate is your own. Replace the files of {CERT} and {KEY}, then:  {UP}")
+
+
+def pem_file(project: Project, variable: str) -> Path:
+    """Return the path that a variable names. Raises ConfigurationError if it holds PEM content instead of a path."""
+    return ProvidedFiles(project.directory, project.variables).path(variable)
+
+
+def wanted_public(project: Project, services: Mapping[str, Service]) -> PublicCertificate | None:
+    """Return the public certificate that `.env` names, or None if it names none.
+
+    Raises ConfigurationError if clients would refuse it. A certificate that the members already have is not verified
+    again, so that its expiry does not hold up other changes.
+    """
+    deployed = {member.labels.get(PUBLIC) for member in having_role(services, BROKER_ROLE)}
+    return ProvidedFiles(project.directory, project.variables).public(deployed)
+
+
+def public_name_warnings(setup: TlsSetup, services: Mapping[str, Service]) -> Iterator[str]:
+    """Yield a warning about the host names for which clients will get a certificate from another CA than before."""
+    members = [member for member in having_role(services, BROKER_ROLE) if STAGE_LABEL in member.labels]
+    if not members:
+        return
+    old_names = sorted({name for member in members for name in member.labels.get(PUBLIC_NAMES, "").split()})
+    new_names = setup.public.names if setup.public else ()
+    own_names = dns_names(setup.files[BROKER_ROLE].cert)
+    yield from provided.public_name_warnings(old_names, new_names, own_names, setup.ca)
