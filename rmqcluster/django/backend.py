@@ -76,9 +76,11 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Submit a task, and return its `TaskResult`. Inside a transaction, it is submitted on commit by default.
 
-        Raises TypeError if the arguments do not fit the function, and the errors of `Tasks.submit`.
+        Raises TypeError if the arguments do not fit the function, ImproperlyConfigured if the task was declared for a
+        backend with other options, and the errors of `Tasks.submit`.
         """
         self.validate_task(task)
+        self._check_same_options(task)
         result = calls.new_result(task, args, kwargs)
         try:
             inspect.signature(task.func, follow_wrapped=False).bind(*[None] * task.takes_context, *args, **kwargs)
@@ -95,6 +97,15 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
         update(result, id=task_id)
         self._announce(result)
         return result
+
+    def _check_same_options(self, task: Any) -> None:
+        """Refuse a task that `using` has moved here, if it would still run with another backend's retries or limits."""
+        declared = calls.declared(calls.name_of(task.module_path))
+        if getattr(declared.get_backend(), "definition", self.definition) != self.definition:
+            raise ImproperlyConfigured(
+                f"{task.name} is declared for TASKS[{declared.backend!r}], so it cannot run with the OPTIONS of "
+                f"TASKS[{self.alias!r}]; declare a task with @task(backend={self.alias!r})"
+            )
 
     def _announce(self, result: Any) -> None:
         """Send the `task_enqueued` signal: now, or after the commit if the task is waiting for one.

@@ -258,3 +258,11 @@ def test_nothing_else_imports_django():
 import sys, rmqcluster.cli.main, rmqcluster.tasks.worker.warm, rmqcluster.tasks.client
 print([name for name in sys.modules if name.partition(".")[0] in ("django", "django_tasks", "asgiref")])"""
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[]\n"
+
+
+def test_a_backend_whose_options_would_be_ignored_is_refused(database):
+    with pytest.raises(ImproperlyConfigured, match="declared for TASKS\\['patient'\\]"):
+        fail.using(backend="default").enqueue("builtin")
+    same = {**settings.TASKS, "twin": settings.TASKS["patient"]}
+    with override_settings(TASKS=same):
+        assert fail.using(backend="twin").enqueue("builtin").status == "READY"
