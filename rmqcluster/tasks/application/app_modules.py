@@ -7,12 +7,14 @@ import ast
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from rmqcluster.base.commands import Command
 from rmqcluster.base.config import files, parse
 from rmqcluster.base.text import printable
 from rmqcluster.errors import ConfigurationError, WrongArgument
 
 SETTINGS_VARIABLE = "DJANGO_SETTINGS_MODULE"
 MANAGE = "manage.py"
+PRODUCTION_SETTINGS = ("production", "prod", "settings_production", "settings_prod")  # the usual names of such a module
 
 
 def chosen(typed: Sequence[str], source: Path, *environments: Mapping[str, str]) -> tuple[str, ...]:
@@ -71,6 +73,26 @@ def django_settings(source: Path, *environments: Mapping[str, str]) -> str:
         return ""
     values = {value for node in ast.walk(tree) if (value := _settings_set_by(node)) is not None}
     return values.pop() if len(values) == 1 else ""  # If it sets several, only running it would show which one applies.
+
+
+def check_not_for_development(source: Path, *environments: Mapping[str, str]) -> None:
+    """Raise WrongArgument if only manage.py names the settings, and others for production lie beside them.
+
+    Workers with the settings for development would use its database, or print their mail, without any error.
+    """
+    if any(variables.get(SETTINGS_VARIABLE) for variables in environments):
+        return
+    settings = django_settings(source)
+    *package, module = settings.split(".")
+    if module in PRODUCTION_SETTINGS:
+        return
+    for name in PRODUCTION_SETTINGS:
+        if source.joinpath(*package, f"{name}.py").is_file():
+            production = ".".join([*package, name])
+            raise WrongArgument(
+                f"{MANAGE} names the settings {settings}, but there is also {production}. Name those that the "
+                f"workers should use, as in: {Command.naming('app', parse.DJANGO_PREFIX + production)}"
+            )
 
 
 def _settings_set_by(node: ast.AST) -> str | None:
