@@ -34,8 +34,9 @@ def await_failures(sentry, kind, count):
     """Those of the workers: the web server reports the TaskFailed that it gets."""
 
     def reported():
-        raised = [event["exception"]["values"][-1]["type"] for event in sentry.events]
-        return [name for name in raised if name != "TaskFailed"]
+        raised = [event["exception"]["values"][-1] for event in sentry.events]
+        # The scheduled forwarding of the outbox fails if the test kills its connection.
+        return [one["type"] for one in raised if one["type"] != "TaskFailed" and "outbox" not in one["value"]]
 
     wait_until(lambda: len(reported()) >= count, PATIENCE_SECONDS, "Sentry has each failure")
     assert [name.rpartition(".")[2] for name in reported()] == [kind] * count

@@ -4,7 +4,7 @@ import sentry_sdk
 
 SECRET_KEY = os.environ["SECRET_KEY"]
 ALLOWED_HOSTS = ["localhost", "127.0.0.1"]
-INSTALLED_APPS = ["billing", "django_tasks"]
+INSTALLED_APPS = ["billing", "django_tasks", "rmqcluster.django"]
 TASKS = {"default": {"BACKEND": "rmqcluster.django.TaskBackend"}}
 ROOT_URLCONF = "billing.urls"
 DATABASES = {

@@ -15,7 +15,7 @@ tasks = Tasks()
 @transaction.atomic
 def create(request):
     invoice = Invoice.objects.create(net=request.POST["net"])
-    tasks.submit(jobs.issue, invoice.id, on_commit=True)
+    tasks.submit(jobs.issue, invoice.id)
     return JsonResponse({"id": invoice.id})
 
 
