@@ -111,3 +111,18 @@ def test_a_stack_takes_the_file_then_its_last_settings_then_the_shell(project, c
         chosen(source=None)
     with pytest.raises(ConfigurationError, match="give the name of a module"):
         chosen(shell="two words")
+
+
+def test_a_stack_does_not_guess_between_the_settings_of_manage_py_and_those_for_production(project):
+    def chosen(shell="", **variables):
+        stack = Project(project.parent, variables)
+        return app_context.django_project(stack, "project", None, {SETTINGS_VARIABLE: shell}, print)
+
+    (project / "manage.py").write_text(MANAGE.replace("'settings'", "'shop.dev'"))
+    assert chosen() == ("django:shop.dev",)
+    (project / "shop/production.py").touch()
+    with pytest.raises(WrongArgument, match=r"django:shop\.production"):
+        chosen()
+    assert chosen("shop.dev") == chosen(WORKER_APP="django:shop.dev") == ("django:shop.dev",)
+    (project / "manage.py").write_text(MANAGE.replace("'settings'", "'shop.production'"))
+    assert chosen() == ("django:shop.production",)

@@ -60,6 +60,7 @@ def django_project(
     code_directory = project.directory / variables.get(APP_FROM, "")
     file_variables = app_env.read(env_file) if env_file else {}
     modules = app_modules.chosen((), code_directory, file_variables, deployed_settings, environ)
+    app_modules.check_not_for_development(code_directory, file_variables, deployed_settings, environ)
     settings = app_modules.settings_in(modules)
     shell_settings = environ.get(app_modules.SETTINGS_VARIABLE)
     say(f"Django's settings: {settings}")
