@@ -18,7 +18,7 @@ from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, TypedName, carry_out, confirm
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.validate import CheckResult
-from rmqcluster.deploy.hosts import certificates, layout, preflight
+from rmqcluster.deploy.hosts import certificates, last_hosts, layout, preflight
 from rmqcluster.deploy.hosts.change import HostsChange, await_health
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
@@ -214,6 +214,8 @@ def clean(target: SshTarget, typed_name: str | None, options: RunOptions) -> int
         if fleet.failures:
             advice = f"parts of {target.name} may be left. Type this again when every host answers"
             return Printout(advice, outcome, ExitCode.DEGRADED)
+        if ours:
+            last_hosts.forget(project)
         return Printout(f"nothing of {target.name} is left on its hosts", outcome | {"done": True})
 
     name = target.directory.resolve().name

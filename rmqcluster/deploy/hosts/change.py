@@ -10,13 +10,14 @@ from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
+from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.hosts import certificates, firewall, layout, preflight, redis_service, release
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
 from rmqcluster.deploy.hosts.wanted import WantedHosts
 from rmqcluster.deploy.releases import refuse_old
 from rmqcluster.deploy.rollout.loop import NotReplicated
-from rmqcluster.deploy.rollout.model import RolloutPlan, Step, StepKind
+from rmqcluster.deploy.rollout.model import Consent, RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.tls import next_mode
 
@@ -30,6 +31,7 @@ class HostsChange:
     def __init__(
         self, fleet: HostFleet, *, renew: bool = False, reuse_secrets: bool = False, say: Say = lambda _: None
     ) -> None:
+        fleet.find_unlisted_cluster()
         refuse_old(fleet.releases, Hosting.SSH)  # before any command, only the first running member was asked
         project = fleet.project
         mode = next_mode(project.tls, {facts.tls for facts in fleet.started.values()})
@@ -39,7 +41,8 @@ class HostsChange:
             project, release.running(), files, mode, certificates.issue(fleet, mode, renew=renew)
         )
         self.platform = HostsPlatform(fleet, self._wanted, say)
-        self._refusals = [*preflight.host_refusals(fleet, self._wanted)] or [*self.platform.moves.refusals()]
+        self._refusals = [*preflight.founding_refusals(fleet), *preflight.host_refusals(fleet, self._wanted)]
+        self._refusals = self._refusals or [*self.platform.moves.refusals()]
         if not reuse_secrets:
             self._refusals += preflight.secret_refusals(fleet, self._wanted)
 
@@ -95,6 +98,8 @@ class HostsChange:
         if refusals:
             return replace(checks, refusals=tuple(dict.fromkeys(refusals)))
         plan = observer.plan()
+        if self._fleet.lost_hosts:
+            plan = replace(plan, steps=tuple(replace(step, consent=Consent.EMPTY_CLUSTER) for step in plan.steps))
         afterwards = (*plan.afterwards, *self.platform.moves.consequences(), *self._remaining_tls())
         differences = tuple(dict.fromkeys([*plan.differences, *self.platform.moves.all_differences()]))
         return replace(
@@ -107,6 +112,9 @@ class HostsChange:
         yield from project.warnings
         yield from self._wanted.certificates.warnings
         yield from self.platform.moves.warnings()
+        yield from fleet.lost_hosts.values()
+        if lost := ", ".join(fleet.lost_hosts):
+            yield f"the cluster was last on {lost}. Unless it is lost for good, undo the edit of {HOSTS_VARIABLE}"
         if spare := project.listed_hosts[project.size :]:
             yield f"{table.SIZE.name} is {project.size}, so no member is wanted on {', '.join(spare)}"
         if project.redis_on and project.has_own_certificates and self._wanted.tls is not TlsMode.OFF:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
-from rmqcluster.deploy.hosts import layout, release, wire
+from rmqcluster.deploy.hosts import last_hosts, layout, release, wire
 from rmqcluster.deploy.hosts.facts import ClusterRecord, HostFacts
 from rmqcluster.deploy.hosts.project import CLUSTER_ID, HostsProject, destinations, host_of
 from rmqcluster.deploy.hosts.ssh import SshHost
@@ -50,7 +50,9 @@ class HostFleet(ExitStack):
         self.facts: dict[str, HostFacts] = {}  # as they last reported them
         self.failures: dict[str, str] = {}  # why the others cannot be used, by destination
         self.former_members: dict[str, str] = {}  # by destination: the member that is moving away from there
+        self.lost_hosts: dict[str, str] = {}  # why the cluster's last hosts cannot be used, if it was found on no host
         self._connect = connect
+        self._is_locked = False
 
     @property
     def record(self) -> ClusterRecord:
@@ -113,19 +115,40 @@ class HostFleet(ExitStack):
 
     def contact_all(self, *, lock: bool) -> None:
         """Connect to the wanted hosts, and to those that the cluster still has. With `lock`, raises Busy."""
+        self._is_locked = lock
         self.contact(self.project.hosts)
+        self._contact_recorded(self.record, self._foreign_names())
+
+    def find_unlisted_cluster(self) -> None:
+        """If no listed host knows the cluster, look for it where this directory has last deployed it. Raises Busy.
+
+        Only a rollout does so. In a copy of the directory with other hosts, `down` must not reach the original.
+        """
+        if self.record.hosts or self.failures:
+            return
+        listed = set(map(host_of, self.project.hosts))
+        with HostFleet(self.project, self._connect) as last:  # apart, since these hosts may no longer be ours
+            last.former_members = last_hosts.read(self.project)
+            last.contact(destination for destination in last.former_members if host_of(destination) not in listed)
+        if last.record.hosts:
+            self._contact_recorded(last.record, set(last.record.hosts))
+        else:
+            self.lost_hosts = last.failures
+
+    def _contact_recorded(self, record: ClusterRecord, movable: set[str]) -> None:
+        """Connect to the record's unlisted hosts, and take any locks. `movable` members may be changing hosts."""
         tried = set(map(host_of, self.project.hosts))
         former: list[str] = []
-        for name, destination in self.record.hosts.items():
+        for name, destination in record.hosts.items():
             member = name.partition(" ")[0]
-            may_move = member != name or member in self._foreign_names()
+            may_move = member != name or member in movable
             if host_of(destination) not in tried and (may_move or name not in self.hosts):
                 tried.add(host_of(destination))
                 with suppress(ValueError):  # a host's record is held to the same rule as `.env`
                     former += destinations(destination)
                     self.former_members |= {destination: member} if may_move else {}
         self.contact(former)
-        if lock:
+        if self._is_locked:
             for name in sorted(self.hosts):  # in one order, so that one of two commands gets all locks
                 self.hosts[name].lock()
             self.refresh()

@@ -15,9 +15,9 @@ from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.process import programs
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.base.text import Say, printable
-from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
+from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE, MEMBERS_VARIABLE
 from rmqcluster.cluster.core.logins import AMQP, AMQPS
-from rmqcluster.deploy.hosts import layout, redis_service, ssh
+from rmqcluster.deploy.hosts import last_hosts, layout, redis_service, ssh
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts
 from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel, place_name
 from rmqcluster.deploy.hosts.member_moves import SshMoves
@@ -55,6 +55,7 @@ class HostsPlatform:
         # Should the operator undo the edit, the new host of a moving member has to be found as its origin.
         arrivals = {place_name(name, to): to for name, to in destinations.items() if fleet.origins(name)}
         fleet.store(replace(fleet.record, hosts={**fleet.record.hosts, **destinations, **arrivals}))
+        self._note_hosts()
 
     def tidy(self) -> None:
         """Finish a rollout: drop the hosts that have left, unused releases and data, and any rotation's record."""
@@ -72,6 +73,7 @@ class HostsPlatform:
         fleet.store(
             replace(record, hosts=staying, secrets=current, replaced_secrets=sorted(replaced - {*current.values()}))
         )
+        self._note_hosts()
         end_rotation(self)
 
     def observe(self) -> Deployment:
@@ -180,6 +182,12 @@ class HostsPlatform:
         if other_hosts := other_hosts - {host_name}:
             return [f"moves from {', '.join(sorted(other_hosts))} to {host_name}", REDIS_STARTS_EMPTY]
         return [] if fleet.facts[wanted_host].redis.runs else [f"not running on {host_name}"]
+
+    def _note_hosts(self) -> None:
+        try:
+            last_hosts.write(self._fleet.project, self._fleet.record.hosts)
+        except OSError as error:
+            self._say(f"{last_hosts.FILE} cannot be written, so never replace all of {HOSTS_VARIABLE}: {error}")
 
     def _renewals(self) -> dict[str, FileSet]:
         """Return the renewed certificates that members take without a restart, by their hosts."""

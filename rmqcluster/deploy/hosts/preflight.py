@@ -8,7 +8,7 @@ from rmqcluster.base.config.settings import RedisSettings, Secret, TlsMode
 from rmqcluster.base.config.systemd_syntax import disagreements
 from rmqcluster.base.process import programs
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
-from rmqcluster.deploy.hosts import layout, redis_service
+from rmqcluster.deploy.hosts import last_hosts, layout, redis_service
 from rmqcluster.deploy.hosts.facts import HostFacts
 from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel
 from rmqcluster.deploy.hosts.project import REDIS_ON
@@ -23,6 +23,22 @@ VALIDATE_SECONDS = 300.0
 def unreachable(fleet: HostFleet) -> list[str]:
     """Return why wanted hosts cannot be used."""
     return [reason for destination, reason in fleet.failures.items() if destination in fleet.project.hosts]
+
+
+def founding_refusals(fleet: HostFleet) -> Iterator[str]:
+    """Refuse to found an empty cluster while this one is on hosts that are no longer listed."""
+    in_use = [facts for facts in fleet.facts.values() if facts.is_installed or facts.has_data]
+    for_new_cluster = f"For a new, empty cluster, delete {last_hosts.FILE}"
+    if in_use and not any(facts.name in fleet.wanted for facts in in_use):
+        entry = f"{in_use[0].name}={fleet.project.hosts[0]}"
+        yield (
+            f"the cluster is on {', '.join(facts.host_name for facts in in_use)}, and {HOSTS_VARIABLE} names none of "
+            f"its members. Undo the edit, or move them with their data by entries like {entry}. {for_new_cluster}"
+        )
+    for destination, failure in fleet.lost_hosts.items():
+        if (member := last_hosts.read(fleet.project)[destination]) in fleet.project.member_names.values():
+            yield failure
+            yield f"{member} cannot move, because its data is on {destination}. Bring that back. {for_new_cluster}"
 
 
 def host_refusals(fleet: HostFleet, wanted: WantedHosts) -> Iterator[str]:

@@ -76,7 +76,7 @@ class SshHost:
 
     def lock(self) -> None:
         """Keep other commands from changing this host, until `close`. Raises Busy."""
-        if not Retry(LOCK_SECONDS, 0.5).until(lambda: self.call("lock")):
+        if not self._holds_lock and not Retry(LOCK_SECONDS, 0.5).until(lambda: self.call("lock")):
             raise Busy(
                 f"another command is changing {self.destination}. Try again when it has ended. "
                 f"If its machine is gone, that takes {wire.SILENCE_SECONDS:g} s"

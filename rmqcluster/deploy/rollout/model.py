@@ -275,6 +275,7 @@ class Consent(Enum):
     CONVERSION = auto()
     REMOVAL = auto()
     DISCARD = auto()
+    EMPTY_CLUSTER = auto()
 
     def __str__(self) -> str:
         return CONSENT_WORDS[self]
@@ -289,6 +290,7 @@ CONSENT_WORDS = {
     Consent.CONVERSION: "converts queues",
     Consent.REMOVAL: "removes leftovers",
     Consent.DISCARD: "discards messages",
+    Consent.EMPTY_CLUSTER: "starts an empty cluster",
 }
 
 

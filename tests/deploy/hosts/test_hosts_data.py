@@ -143,6 +143,7 @@ def test_clean_removes_what_it_lists_and_nothing_else(lived_in, clean, capsys):
     assert all(str(host.root / name).startswith(listed) for name in before.keys() - content(host.root).keys())
     assert not any(host.units for host in lived_in.hosts.values())
     assert content(lived_in.hosts["mq4"].path(OLD))
+    assert not (lived_in.directory / "last-hosts.json").exists()
     lived_in.set(CLUSTER_ID="a new cluster")
     assert lived_in.steps() == ["deploy mq1 mq2 mq3 Redis service"]
 

@@ -7,8 +7,9 @@ import pytest
 from rmqcluster.broker.node.move_mark import MoveMark
 from rmqcluster.deploy.hosts import aliases, layout, network, preflight
 from rmqcluster.deploy.hosts.project import members
+from rmqcluster.deploy.rollout.model import Consent, RolloutPlan
 from rmqcluster.errors import CommandFailed
-from tests.deploy.hosts.mock_hosts import HOSTS, REDIS, THREE, serving
+from tests.deploy.hosts.mock_hosts import HOSTS, REDIS, THREE, MockHost, serving
 from tests.support.redis_server import free_port
 
 DATA = "/var/lib/rabbitmq/mnesia"
@@ -132,6 +133,76 @@ def test_exchanging_a_living_host_is_answered_with_the_edit_that_moves_it(site):
     [refusal] = preflight.membership_refusals(site.fleet, serving(*THREE))
 
     assert "write mq2=deploy@mq4 in MEMBER_HOSTS" in refusal
+
+
+@pytest.fixture
+def single(fresh):
+    fresh.set(MEMBER_HOSTS="mq1", RABBITMQ_DIST_PORT=str(free_port()))
+    fresh.roll_out(["mq1"])
+    fresh.hosts["mq1"].write(MESSAGES, "confirmed")
+    return fresh
+
+
+@pytest.fixture
+def without_validation(monkeypatch):
+    """Skip the one check that runs a command on the hosts."""
+    monkeypatch.setattr(preflight, "validated", lambda *_, **__: RolloutPlan())
+
+
+@pytest.mark.ci
+def test_the_only_member_moves_and_can_move_back(single):
+    single.set(MEMBER_HOSTS="mq1=mq2")
+    assert single.change().platform.moves.differences("mq1") == ["moves from mq1 to mq2, with all its data"]
+    assert single.plan().refusals == ()
+
+    single.deploy(REDIS, "mq1")
+    single.change().platform.tidy()
+
+    assert running(single) == ["mq2"]
+    assert single.hosts["mq2"].path(MESSAGES).read_text() == "confirmed"
+    single.set(MEMBER_HOSTS="mq1")
+    assert single.change().platform.moves.differences("mq1") == ["moves from mq2 to mq1, with all its data"]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_replacing_all_hosts_founds_no_second_cluster(site, without_validation, is_stopped):
+    if is_stopped:
+        for host in site.hosts.values():
+            host.units.clear()
+    site.set(MEMBER_HOSTS="mq4", REDIS_ON="mq4")
+
+    assert "the cluster is on mq1, mq2, mq3, and MEMBER_HOSTS names none" in site.refusals()
+    assert site.change().redis_plan() is None
+
+
+def test_a_new_cluster_in_place_of_silent_hosts_needs_consent(single, without_validation):
+    single.hosts["mq1"].is_reachable = False
+    single.set(MEMBER_HOSTS="mq1=mq2")
+    assert "mq1 is unreachable" in single.refusals()
+
+    single.set(MEMBER_HOSTS="mq2", REDIS_ON="mq2")
+    plan = single.change().plan()
+
+    assert (plan.refusals, [step.consent for step in plan.steps]) == ((), [Consent.EMPTY_CLUSTER])
+
+
+@pytest.mark.parametrize("reason", ["cleaned", "another id", "file deleted"])
+def test_a_cluster_that_is_meant_to_be_new_is_founded(single, without_validation, reason):
+    single.set(MEMBER_HOSTS="mq1=mq2")
+    if reason == "cleaned":
+        single.hosts["mq1"] = MockHost(single.directory.parent / "cleaned" / "mq1")
+    else:
+        del single.hosts["mq1"]  # contacting it would raise KeyError
+    if reason == "another id":
+        single.set(CLUSTER_ID="of a copy")
+    if reason == "file deleted":
+        (single.directory / "last-hosts.json").unlink()
+
+    plan = single.change().plan()
+
+    assert (plan.refusals, [step.consent for step in plan.steps]) == ((), [None])
+    assert [host.destination for host in single.fleet.hosts.values()] == ["mq2"]
 
 
 @pytest.mark.parametrize("text", ["=mq4", "mq1=", "a=b=c", "a=x,A=y", "a=x,b=x", "-a=x", "a@b=x", "a=x:22", "ä=x"])
