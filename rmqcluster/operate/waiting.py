@@ -158,7 +158,7 @@ def drain_when_safe(session: Session, wanted: OperationRequest, seconds: float |
     def drain() -> OperationOutcome:
         view = session.store.snapshot()
         watch.follow(announced_progress(view))
-        refuse(guards.drain(view, wanted.subject))
+        refuse(guards.drain(view, wanted.subject) or guards.failing_logins(view, wanted.subject))
         outcome = ask(session, wanted, follow=True, say=say)
         if outcome.word == "refused":
             raise OperationRefused(f"refused: {outcome.text}")

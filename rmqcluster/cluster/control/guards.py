@@ -89,6 +89,21 @@ def drain(view: StoreView, node: str) -> str | None:
     return _majority_without(view, node)
 
 
+def failing_logins(view: StoreView, node: str) -> str | None:
+    """Refuse to drain a member that lets clients in while another does not, as after its restart with a bad edit.
+
+    A member whose own logins fail may always go, so that restarts can cure all of them.
+    """
+    failing = sorted(
+        member
+        for member in members.serving(view)
+        if any(check.affects_clients for check in view.announcements[member].logins or ())
+    )
+    if not failing or node in failing:
+        return None
+    return f"clients cannot log in on {', '.join(failing)}. Correct that before {node} is drained. See: {STATUS}"
+
+
 def restart_broker(view: StoreView, node: str) -> str | None:
     """Refuse to restart a broker unless it has booted, its supervisor can start it again, and all others serve."""
     announcement = view.announcements.get(node)

@@ -88,6 +88,11 @@ class LoginCheck:
         return self.outcome in FAILURES
 
     @property
+    def affects_clients(self) -> bool:
+        """Whether any clients cannot log in here, be it only those of an application."""
+        return self.has_failed or self.outcome == LoginOutcome.APPLICATION_DENIED
+
+    @property
     def finding(self) -> str:
         """A description of the result, without the port, which may differ between members with the same result."""
         description = _WORDS.get(self.outcome, self.outcome)

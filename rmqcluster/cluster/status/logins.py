@@ -68,7 +68,7 @@ def notes(picture: Picture) -> Iterator[Note]:
                 nodes_by_result[LoginCheck(check.outcome, check.listener, detail=check.detail)].append(member.node)
     for check, nodes in nodes_by_result.items():
         reason = f"{names(nodes)} {check.finding}"
-        if check.has_failed or check.outcome == LoginOutcome.APPLICATION_DENIED:
+        if check.affects_clients:
             outlook = "connected clients stay connected, and the supervisors keep trying to log in"
             yield Note(reason, outlook, _advice(picture, check), restarts_fix=True, essential=True)
         else:

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.store.redis_store import RedisStore
@@ -220,6 +221,19 @@ def test_drain_does_not_wait_if_the_majority_needs_every_member(bench, run, monk
     assert code == (75 if does_wait else OperationRefused.exit_code)
     assert ("not safe within" in said) == does_wait
     assert f"only {count - 1} of {count} members would serve" in said
+
+
+def test_a_rolling_restart_stops_after_a_member_that_refuses_logins_but_can_cure_it(bench: Bench, run: Run) -> None:
+    healthy(bench)
+    for node in (A, B):
+        bench.write_heartbeat(node, logins=(LoginCheck(LoginOutcome.DENIED),))
+
+    code, _, said = run("drain", "c", "--wait", "--timeout", "0", "--yes")
+    assert code == 75
+    assert "clients cannot log in on rabbit@a, rabbit@b" in said
+
+    with Executor(bench.store(A), "done"):
+        assert run("drain", "b", "--wait", "--yes")[0] == 0
 
 
 def test_f6_the_wait_for_a_safe_moment_is_bounded(bench: Bench, run: Run) -> None:
