@@ -140,15 +140,33 @@ CIRCLE = [ID]
 CIRCLE.append(CIRCLE)
 
 
+class LastValues(dict):
+    """Like Django's QueryDict, it shows less than it holds."""
+
+    def items(self):
+        return [(key, values[-1]) for key, values in super().items()]
+
+
+@pytest.mark.parametrize(
+    ("value", "annotation", "base"),
+    [(Status.NEW, "str", str), (Size.M, "Any", int), (Counter("a"), "Any", dict), (Row(LINE), "tuple[Line]", tuple)],
+)
+def test_a_subclass_that_no_annotation_names_arrives_equal_as_its_base(value, annotation, base):
+    assert [(arrived, type(arrived)) for arrived in arrivals(value, annotation)] == [(value, base)] * 2
+
+
+def test_such_a_subclass_still_travels_as_plain_json():
+    assert payload_of(taking("str"), [Status.NEW], {}) == payload_of(taking("str"), ["new"], {})
+
+
 @pytest.mark.parametrize(
     ("value", "annotation", "words"),
     [
         (LINE, "Any", "has a dataclass where its annotation has none"),
         (LINE, "Fraction", "must be imported at run time"),
         (Color.RED, "Line", "has an enum where"),
-        (Status.NEW, "str", "has an enum where"),
-        (Row(LINE), "tuple[Line]", "has a named tuple where"),
-        (Counter("a"), "Any", "would arrive as dict, not Counter; convert it to dict"),
+        (Page([Counter("a")]), "Page", "would arrive as dict, not Counter; convert it to dict"),
+        (LastValues(a=[1, 2]), "Any", "would arrive as dict, not LastValues"),
         ("\ud83d" + "\ude00", "Any", "would arrive with another value"),
         (Color.RED, "Right", "'red' is no value of Right"),
         (LINE, "Order", "it is no Order"),

@@ -17,6 +17,7 @@ import pytest
 from rmqcluster.errors import OperationRefused
 from rmqcluster.tasks import task
 from rmqcluster.tasks.definition import of_tables
+from rmqcluster.tasks.protocol.extended import as_base_types
 from rmqcluster.tasks.protocol.functions import payload_of, tables
 from rmqcluster.tasks.protocol.values import UnfitValue, arguments_of, result_of, value_of
 from tests.support import releases
@@ -120,7 +121,7 @@ def samples(count, *, is_odd):
 
 
 def assert_same(arrived, sent, seed):
-    assert described(arrived) == described(sent), f"seed {seed}"
+    assert described(arrived) in (described(sent), described(as_base_types(sent))), f"seed {seed}"
     assert arrived == sent, f"seed {seed}"
 
 
@@ -137,13 +138,13 @@ def as_result(value):
 @pytest.mark.parametrize("send", [as_argument, as_result])
 def test_the_supported_types_arrive_unchanged(send):
     for seed, value in samples(1000, is_odd=False):
-        assert_same(send(value)(), value, seed)
+        assert described(send(value)()) == described(value), f"seed {seed}"
 
 
 @pytest.mark.parametrize("send", [as_argument, as_result])
 def test_any_value_arrives_unchanged_or_its_sender_refuses_it(send):
     outcomes = Counter()
-    for seed, value in samples(1500, is_odd=True):
+    for seed, value in samples(3000, is_odd=True):
         try:
             receive = send(value)
         except UnfitValue:

@@ -337,6 +337,24 @@ def is_plain(value: object) -> bool:
     return True
 
 
+def as_base_types(value: Any) -> Any:
+    """Replace each instance of a subclass of a JSON type, like `Counter` or a `StrEnum`, with one of its base type.
+
+    Dataclasses and models stay as they are. The value must not contain itself.
+    """
+    if type(value) in _EXACTLY_PLAIN or _is_model(type(value)) or dataclasses.is_dataclass(value):
+        return value
+    if isinstance(value, dict):
+        return {as_base_types(key): as_base_types(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        items = [as_base_types(item) for item in value]
+        return items if isinstance(value, list) else tuple(items)
+    for base, convert in ((str, str.__str__), (int, int.__int__), (float, float.__float__)):
+        if isinstance(value, base):
+            return convert(value)
+    return value
+
+
 def _is_plain_scalar(value: Any) -> bool:
     if type(value) is str:
         return value.isascii() or not _SURROGATE_PAIR.search(value)

@@ -1,8 +1,9 @@
 """Encodes the arguments and results of task functions as bytes, and decodes them.
 
-A value arrives equal and with its types, or its sender refuses it. It travels in the first of three forms that leaves
-it unchanged: plain JSON, or one of the two versions of the *extended form*, which is a prefix followed by JSON with
-tagged values (see `extended`). So whatever an earlier release could send unchanged still has the same bytes.
+A value arrives equal, or its sender refuses it. It travels in the first of three forms that leaves it unchanged: plain
+JSON, or one of the two versions of the *extended form*, which is a prefix followed by JSON with tagged values (see
+`extended`). So whatever an earlier release could send unchanged still has the same bytes. Only a subclass that no
+annotation names changes its type, to its base.
 """
 
 import json
@@ -15,7 +16,15 @@ from rmqcluster.base.strict_json import DEPTH_MAX, parse_json
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.protocol.annotations import of_parameter
 from rmqcluster.tasks.protocol.effort import TooMuchEffort
-from rmqcluster.tasks.protocol.extended import COLLECTION_TAGS, Packer, Unpacker, check_same, is_plain, repeats_too_much
+from rmqcluster.tasks.protocol.extended import (
+    COLLECTION_TAGS,
+    Packer,
+    Unpacker,
+    as_base_types,
+    check_same,
+    is_plain,
+    repeats_too_much,
+)
 from rmqcluster.tasks.protocol.messages import PAYLOAD_BYTES_MAX
 from rmqcluster.tasks.protocol.positions import by_current_names
 from rmqcluster.tasks.protocol.scalars import MARK, without_tags
@@ -79,6 +88,15 @@ def payload_from(function: _Function, arguments: Mapping[str, Any]) -> bytes:
     Raises UnfitValue for any that a worker could not decode. The payload's size is checked later, at its submission.
     """
     subject = f"an argument of {function.name}()"
+    _check_size(arguments, subject)
+    try:
+        return _payload(function, arguments, subject)
+    except UnfitValue:
+        sendable = {as_base_types(name): _sendable(function, name, value) for name, value in arguments.items()}
+    return _payload(function, sendable, subject)
+
+
+def _payload(function: _Function, arguments: Mapping[str, Any], subject: str) -> bytes:
     if not is_plain(list(arguments)):
         raise UnfitValue(f"the name of {subject} would arrive changed; give it as a plain str")
 
@@ -118,14 +136,19 @@ def arguments_of(function: _Function, payload: bytes, positional: int = 0) -> tu
 def result_of(function: _Function, value: object, task_id: str = "") -> bytes:
     """Encode the value that a function has returned. Raises UnfitValue if it cannot be sent or is too large."""
     subject = f"the result of {function.name}()"
+    _check_size(value, subject)
     data = _earlier_result(function, value, subject) if is_from_earlier_release(task_id) else None
-    data = data or _encoded(
-        value, lambda is_exact: _packed(function, "return", value, Unpacker(is_exact=is_exact)), subject
-    )
+    with suppress(UnfitValue):
+        data = data or _result(function, value, subject)
+    data = data or _result(function, _sendable(function, "return", value), subject)
     if len(data) > PAYLOAD_BYTES_MAX:
         size = f"{len(data)} bytes as JSON, and the limit is {PAYLOAD_BYTES_MAX}"
         raise UnreadableValue(f"{subject} has {size}; store it elsewhere and return where it is")
     return data
+
+
+def _result(function: _Function, value: object, subject: str) -> bytes:
+    return _encoded(value, lambda is_exact: _packed(function, "return", value, Unpacker(is_exact=is_exact)), subject)
 
 
 def value_of(result: bytes, function: Callable[..., Any] | None = None) -> Any:
@@ -186,9 +209,20 @@ def _unpacker_of(data: bytes) -> Unpacker:
     return Unpacker(len(data), is_exact=data.startswith(EXACT_PREFIX))
 
 
+def _sendable(function: _Function, name: str, value: object) -> object:
+    """Return the value, or an equal one of base types if it has instances of subclasses that cannot be sent."""
+    try:
+        _packed(function, name, value, Unpacker(is_exact=True))
+    except UnfitValue:
+        with suppress(RecursionError):
+            converted = as_base_types(value)
+            if converted is value or converted == value:
+                return converted
+    return value
+
+
 def _encoded(value: object, pack: Callable[[bool], Any], subject: str) -> bytes:
     """Encode the value in the first form that leaves it unchanged. `pack` is told whether to use the exact version."""
-    _check_size(value, subject)
     if is_plain(value) and (data := _plain(value, subject)):
         return data
     with suppress(UnfitValue):
@@ -201,7 +235,6 @@ def _earlier_result(function: _Function, value: object, subject: str) -> bytes |
 
     Rolling update from 0.18.2: its applications cannot read the exact version, and take a tuple as a list.
     """
-    _check_size(value, subject)
     data = _plain(value, subject) or PREFIX + _json(_packed(function, "return", value, Unpacker(), (object,)), subject)
     try:
         parse_json(_without_prefix(data), unique_keys=True)
