@@ -382,9 +382,10 @@ def _is_test_case(connection: Any) -> bool:
 def open_transactions(on_commit: bool | None) -> list[Any]:
     """Return the Django connections for whose `atomic` blocks a submission with this option waits.
 
+    Without the option, it waits only in a project that has the outbox, since a crash could otherwise lose the task.
     Raises ConfigurationError for `on_commit=True` if the program does not use Django.
     """
-    if on_commit is False:
+    if on_commit is False or (on_commit is None and outbox is None):
         return []
     if on_commit and "django.conf" not in sys.modules:
         raise ConfigurationError(

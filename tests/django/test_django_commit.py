@@ -22,6 +22,7 @@ from rmqcluster.tasks import (
     StillRunning,
     Tasks,
     WrongArgument,
+    transactions,
 )
 from rmqcluster.tasks.storage import records
 from rmqcluster.tasks.testing import FakeAsyncTasks, FakeTasks
@@ -255,7 +256,19 @@ def lose_a_task():
         patch.setattr("rmqcluster.tasks.transactions.OUTAGE_SECONDS", 0)
 
 
-def test_the_client_waits_for_the_commit_by_default(stored, database):
+def test_without_the_app_a_plain_submission_does_not_wait_where_a_crash_could_lose_it(stored, database):
+    with Tasks(database.url) as tasks, transaction.atomic():
+        submitted = tasks.submit(add, 1)
+        assert stored() == [submitted]
+
+
+@pytest.fixture
+def unmigrated(monkeypatch):
+    """A project that has the app, but not yet its table."""
+    monkeypatch.setattr(transactions, "outbox", Mock(**{"aliases_for.return_value": []}))
+
+
+def test_the_client_waits_for_the_commit_by_default(stored, database, unmigrated):
     with Tasks(database.url) as tasks, transaction.atomic():
         at_once = [tasks.submit(add, 1, on_commit=False), *tasks.map(add, [1], on_commit=False)]
         at_once.append(tasks.submit(add, 1, key="a"))
