@@ -2,10 +2,13 @@
 
 import gc
 import os
+import socket
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
+from docker.transport.unixconn import UnixHTTPConnection
 
 from rmqcluster.base.config import host_settings
 from rmqcluster.deploy.demo import tcp_ports
@@ -31,8 +34,19 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ["PATH"] += os.pathsep + os.path.dirname(sys.executable)
     # In this directory a command means its stack, and the machine's engine may run a real one of that name.
     os.environ["DOCKER_HOST"] = f"unix://{config.rootpath}/tests/no-engine.sock"
+    UnixHTTPConnection.connect = _connect_to_docker
     # The machine may also be the host of a real member.
     host_settings.HOST_FILE = config.rootpath / "tests/no-member.env"
+
+
+def _connect_to_docker(connection: UnixHTTPConnection) -> None:
+    """Docker's SDK leaks the socket if nothing listens, and the warning about it would fail some later test."""
+    with ExitStack() as on_failure:
+        opened = on_failure.enter_context(socket.socket(socket.AF_UNIX))
+        opened.settimeout(connection.timeout)
+        opened.connect(connection.unix_socket)
+        connection.sock = opened
+        on_failure.pop_all()
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:

@@ -2,20 +2,15 @@
 
 import importlib.util
 import re
-import shlex
-from pathlib import Path
 from types import ModuleType
 
-import click
 import pytest
 
-from rmqcluster.cli.main import cli
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.deploy.demo import passed_on
 from rmqcluster.errors import ExitCode
 from tests.support import checklist
-
-TOP = Path(__file__).parent.parent
+from tests.support.manual import CONTRIBUTORS_PAGES, TOP, mistake_in, written_pages
 
 
 def _tables() -> ModuleType:
@@ -95,14 +90,6 @@ def test_the_readme_leads_to_every_page() -> None:
     assert {page.name for page in (TOP / "docs").glob("*.md")} - linked == {"index.md"}
 
 
-def _pages(*left_out: str) -> dict[str, str]:
-    """What was written by hand: without the generated tables and screens."""
-    paths = [TOP / "README.md", TOP / "SECURITY.md", TOP / "CHANGELOG.md", *sorted((TOP / "docs").glob("*.md"))]
-    generated = re.compile(r"^<!-- ([\w ]+) -->$.*?^<!-- /\1 -->$", re.S | re.M)
-    return {path.name: generated.sub("", path.read_text()) for path in paths if path.name not in left_out}
-
-
-_CONTRIBUTORS_PAGES = ("CONTRIBUTING.md", "testing.md", "architecture.md")
 _PATH_IN_REPOSITORY = re.compile(r"(?:tests|scripts|docs|bench)/[\w./*-]*|(?:[\w-]+/)+[\w*]+\.(?:py|erl)")
 _SHORT_PATH = re.compile(r"\w+\.(?:py|erl)|(?:[\w-]+/)+")  # elsewhere, these are the reader's own files
 _NOT_IN_A_CHECKOUT = {"dist/", "site/"}
@@ -131,12 +118,12 @@ def _missing_paths(section: str, *, for_contributors: bool) -> list[str]:
 
 def test_paths_in_the_documents_exist() -> None:
     """The site's build checks the links; this checks the files and directories that the text names."""
-    pages = _pages("CHANGELOG.md") | {"CONTRIBUTING.md": (TOP / "CONTRIBUTING.md").read_text()}
+    pages = written_pages("CHANGELOG.md") | {"CONTRIBUTING.md": (TOP / "CONTRIBUTING.md").read_text()}
     missing = [
         (page, path)
         for page, text in pages.items()
         for section in text.split("\n## ")
-        for path in _missing_paths(section, for_contributors=page in _CONTRIBUTORS_PAGES)
+        for path in _missing_paths(section, for_contributors=page in CONTRIBUTORS_PAGES)
     ]
 
     assert missing == []
@@ -155,35 +142,17 @@ def _command_lines(text: str) -> list[str]:
     return in_blocks + re.findall(r"[`(]rmqcluster ([^`)]+)[`)]", re.sub(r"(?ms)^```.*?^```$", "", text))
 
 
-def _mistake(line: str) -> str:
-    """What the command line's parser objects to. A sentence may leave out arguments, and values are placeholders."""
-    words, context = shlex.split(line.replace("…", "")), click.Context(cli)
-    while True:
-        command = context.command
-        context.allow_interspersed_args = command.allow_interspersed_args
-        try:
-            _, words, _ = command.make_parser(context).parse_args(words)
-        except click.UsageError as error:
-            return error.format_message()
-        if not words or words[0] in ("VERB", "COMMAND"):
-            return ""
-        below = command.get_command(context, words[0]) if isinstance(command, click.Group) else None
-        if below is None:
-            return "" if command.allow_extra_args and not isinstance(command, click.Group) else f"unexpected {words[0]}"
-        words, context = words[1:], click.Context(below, parent=context, **below.context_settings)
-
-
 def test_commands_in_the_documents_parse() -> None:
     """With their subcommands, options and number of arguments, in code blocks and in the text."""
-    lines = [(page, line) for page, text in _pages().items() for line in _command_lines(text)]
+    lines = [(page, line) for page, text in written_pages().items() for line in _command_lines(text)]
 
     assert len(lines) > 150
-    assert [(page, line, mistake) for page, line in lines if (mistake := _mistake(line))] == []
+    assert [(page, line, mistake) for page, line in lines if (mistake := mistake_in(line))] == []
 
 
 @pytest.mark.parametrize("line", ["drain 2 --fast", "drain 2 3", "--demo stop", "task submits", "up --stack"])
 def test_a_wrong_command_is_noticed(line: str) -> None:
-    assert _mistake(line)
+    assert mistake_in(line)
 
 
 def test_every_command_of_the_checklist_has_an_expected_output() -> None:

@@ -18,7 +18,7 @@ import pytest
 from rmqcluster.cli.jobs import MODULES
 from rmqcluster.cli.main import cli
 from rmqcluster.supervisor.api import routes
-from tests.test_docs import _CONTRIBUTORS_PAGES, TOP, _mistake, _pages
+from tests.support.manual import CONTRIBUTORS_PAGES, TOP, mistake_in, written_pages
 
 LIBRARIES = ("rmqcluster.client", "rmqcluster.tasks", "rmqcluster.tasks.testing")
 SHIPPED = (
@@ -86,8 +86,8 @@ def missing_in_span(span: str) -> Iterator[str]:
     if (
         first in MODULES
         and any(word.startswith("--") for word in others)
-        and _mistake(f"{span} VALUE")
-        and _mistake(span)
+        and mistake_in(f"{span} VALUE")
+        and mistake_in(span)
     ):
         yield span
     if first.startswith("--") and first.partition("=")[0] not in options():
@@ -130,7 +130,7 @@ def missing(page: str) -> set[str]:
 
 
 def test_what_the_manual_shows_exists() -> None:
-    pages = _pages("CHANGELOG.md", "SECURITY.md", "benchmarks.md", *_CONTRIBUTORS_PAGES)
+    pages = written_pages("CHANGELOG.md", "SECURITY.md", "benchmarks.md", *CONTRIBUTORS_PAGES)
 
     assert {page: names for page, text in pages.items() if (names := missing(text) - FOREIGN)} == {}
 

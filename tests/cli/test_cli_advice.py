@@ -240,8 +240,10 @@ def test_a_message_names_a_command_by_its_record_unless_it_is_a_members_error(te
 @pytest.mark.ci
 def test_no_command_is_written_out_before_the_shell_is_chosen():
     program = """
-import importlib, pkgutil, rmqcluster, rmqcluster.base.commands
+import django.conf, importlib, pkgutil, rmqcluster, rmqcluster.base.commands
 rmqcluster.base.commands.Here.shell = None
+django.conf.settings.configure(INSTALLED_APPS=["rmqcluster.django"])
+django.setup()
 for module in pkgutil.walk_packages(rmqcluster.__path__, "rmqcluster."):
     if "migrations" not in module.name:
         importlib.import_module(module.name)

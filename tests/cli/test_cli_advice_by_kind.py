@@ -99,6 +99,8 @@ def test_every_advised_command_is_for_this_kind_of_cluster(kind, monkeypatch, ca
     ours = [command.removeprefix(program) for command in commands if command.startswith(program)]
     monkeypatch.setattr(Session, "settings", property(reach))
     monkeypatch.setattr("rmqcluster.cli.demo.deployment.requested", reach)
+    for target in ("local.DemoTarget", "stack.StackTarget"):  # this comes before the checks of each command
+        monkeypatch.setattr(f"rmqcluster.operate.targets.{target}.running_releases", lambda _: {})
     for owner, name in ((Engine, "__init__"), (state, "load"), (subprocess.Popen, "__init__"), (socket, "getaddrinfo")):
         monkeypatch.setattr(owner, name, reach)
 

@@ -21,6 +21,7 @@ def judgement(sources):
             members={},
             lacking=bool(survey.lacking),
             unsettled=bool(survey.unsettled),
+            beside_alarms=bool(survey.beside_alarms),
             full_queues=bool(survey.full_queues),
         ),
         "members": {node: replace(row, state="", failure=bool(row.failure)) for node, row in survey.members.items()},

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster import __version__
 from rmqcluster.cli.main import run as run_command
 from rmqcluster.cli.swarm import changes as swarm_changes
 from rmqcluster.deploy.rollout.model import COOKIE
@@ -31,6 +32,7 @@ DOWN, CLEAN = "down --yes", "clean --name fog"
 def typed(stack, monkeypatch, capsys):
     """Run a command line against the Swarm in memory, and return its exit code and all that it printed."""
     monkeypatch.setattr(stack_target, "Engine", lambda _: stack)
+    monkeypatch.setattr(stack_target.StackTarget, "running_releases", lambda _: {"rabbitmq1": __version__})
     monkeypatch.setattr(stack, "networks", lambda _: [], raising=False)
     monkeypatch.setattr(acts, "is_there", lambda *_: bool(stack.there))
     monkeypatch.setattr(acts, "down", lambda *_: stack.changes.append("down"))
