@@ -32,6 +32,11 @@ reclaim_volumes_option = click.option(
     is_flag=True,
     help="Start a stack on its old volumes with a new .env, after the old .env was lost.",
 )
+abandon_database_option = click.option(
+    "--abandon-database",
+    is_flag=True,
+    help="Start a stack's PostgreSQL without the data of a host that is lost. --yes does not allow that.",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +52,7 @@ class PlanOptions:
     remove_leftovers: bool = False
     reuse_secrets: bool = False  # deploy even secrets that an earlier rotation has replaced
     reclaim_volumes: bool = False  # take over volumes that were deployed with another .env
+    abandon_database: bool = False  # start PostgreSQL without the data of a lost host
 
     @property
     def shows_offers(self) -> bool:

@@ -1,7 +1,5 @@
 """One stack moves a member to a fourth host, gets a new application, and moves the member back."""
 
-import sys
-
 import pytest
 
 from rmqcluster.client import Server, Servers
@@ -9,8 +7,6 @@ from rmqcluster.deploy.swarm.project import environment
 from tests.support import second_year
 from tests.support.drivers.traffic import SPARSE_SECONDS, Traffic, goes_on
 from tests.support.redeclared import NEW, assert_holds, declare, fill
-from tests.support.swarm.images import PROJECT
-from tests.support.swarm.stack import MAKE_SECONDS
 from tests.support.swarm.swarms import Swarm
 from tests.swarm.typed import Terminal
 
@@ -18,11 +14,6 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]
 
 SETTINGS = {"PUBLISH": "1", "PUBLISH_PROTOCOLS": "1", "PROXY": "0", "TASKS": "no", "POSTGRES": "no"}
 MEMBERS = ("fog_rabbitmq1", "fog_rabbitmq2", "fog_rabbitmq3")
-
-
-def kill_up_at(terminal, words, after):
-    argv = ["env", "--chdir", str(terminal.directory), f"PYTHONPATH={PROJECT}", "PYTHONUNBUFFERED=1", sys.executable]
-    print(terminal.host.kill_at(words, *argv, "-m", "rmqcluster", "up", after=after, seconds=MAKE_SECONDS))
 
 
 def test_a_member_moves_although_up_is_killed_and_an_application_arrives(images, tmp_path):
@@ -45,7 +36,7 @@ def test_a_member_moves_although_up_is_killed_and_an_application_arrives(images,
             environment.set_values(dotenv, {"RABBITMQ2_PLACEMENT": f"node.hostname == {new.name}"})
             assert f"moves from {old.name} to {new.name}" in terminal.type("rmqcluster up --plan")
             assert "rabbitmq2_data" not in new.docker("volume", "ls")
-            kill_up_at(terminal, "is stopped for the rest", after=1)
+            terminal.kill_up_at("is stopped for the rest", after=1)
             terminal.type("rmqcluster up")
             moved = {name: swarm.container(name) for name in MEMBERS}
             environment.set_values(dotenv, second_year.APPLICATION)

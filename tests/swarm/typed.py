@@ -1,5 +1,6 @@
 """An operator's shell on a host, for commands that are typed as the manual or a message has them."""
 
+import sys
 import sysconfig
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,4 +22,11 @@ class Terminal:
         output = done.stdout + done.stderr
         print(f"$ {line}\n{output}", flush=True)
         assert done.returncode == code, line
+        return output
+
+    def kill_up_at(self, words: str, *, after: float) -> str:
+        """Kill `up` some seconds after it has printed these words, and return what it had printed."""
+        argv = ["env", "--chdir", str(self.directory), f"PYTHONPATH={PROJECT}", "PYTHONUNBUFFERED=1", sys.executable]
+        output = self.host.kill_at(words, *argv, "-m", "rmqcluster", "up", after=after, seconds=MAKE_SECONDS)
+        print(output, flush=True)
         return output

@@ -68,6 +68,7 @@ class Demo(LocalDeployment[DemoTarget]):
     def up(self, options: PlanOptions, shape: Mapping[str, Any]) -> int:
         refuse_options("the demo", {"--reuse-secrets": "It keeps no secrets that were rotated out: leave it out"})
         refuse_options("the demo", {"--reclaim-volumes": "It has no .env to lose: leave it out"})
+        refuse_options("the demo", {"--abandon-database": "It has no host to lose: leave it out"})
         return bring_up(requested(**shape), options)
 
     def scale(self, size: str, options: PlanOptions) -> int:

@@ -65,6 +65,7 @@ class SshHosts(ClusterDeployment[SshTarget]):
             "--rabbitmq": f"Upgrade the package on all hosts, then type:  {UP}",
             "--tls": f"Set TLS in .env, then type:  {UP}",
             "--quorum-vhosts": f"Set {table.QUORUM_VHOSTS.name} in .env, then type:  {UP}",
+            "--abandon-database": "`up` runs no PostgreSQL there",
             "--reclaim-volumes": f"Each host has the secrets in {layout.HOME / layout.ENV}",
         }
         refuse_options("hosts", advice_by_option)

@@ -68,17 +68,26 @@ def _shape_options(function: F) -> F:
 @_shape_options
 @rollout.reuse_secrets_option
 @rollout.reclaim_volumes_option
+@rollout.abandon_database_option
 @rollout.up_options
 @deployment_options()
 def up(
-    deployment: AnyDeployment, options: PlanOptions, reuse_secrets: bool, reclaim_volumes: bool, **shape: Any
+    deployment: AnyDeployment,
+    options: PlanOptions,
+    reuse_secrets: bool,
+    reclaim_volumes: bool,
+    abandon_database: bool,
+    **shape: Any,
 ) -> int:
     """Start the cluster, or roll out what has changed, one member at a time. Run it again if it is interrupted.
 
     Edit rabbitmq.conf, definitions.json or enabled_plugins in the cluster's directory first. The demo takes --nodes,
     --tasks, --rabbitmq, --tls and --quorum-vhosts; a stack has these settings in its .env.
     """
-    return deployment.up(replace(options, reuse_secrets=reuse_secrets, reclaim_volumes=reclaim_volumes), shape)
+    options = replace(
+        options, reuse_secrets=reuse_secrets, reclaim_volumes=reclaim_volumes, abandon_database=abandon_database
+    )
+    return deployment.up(options, shape)
 
 
 @click.command()

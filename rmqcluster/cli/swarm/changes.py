@@ -156,7 +156,7 @@ def roll_out(
             # Another directory may have deployed the stack while this command waited for an answer.
             opening.refuse_takeover(target, as_written, inside.engine)
             with waiting_for("the plan", say):
-                plan = deployment.plan(prepared, platform, inside, remove_leftovers=options.remove_leftovers)
+                plan = _plan(prepared, platform, inside, options)
                 secret_history = replaced_secrets.read(inside.engine, prepared, platform.observe())
                 to_confirm = taken_over.warnings(inside.engine, prepared, is_reclaiming=options.reclaim_volumes)
             plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm))
@@ -194,6 +194,16 @@ def roll_out(
         code = _say_outcome(inside, target.project.has_tasks, plan, survey, is_brief=True)
         _say_addresses(inside, prepared.project, survey.adopting)
         return max(code, rollout.report_drift(plan, options))
+
+
+def _plan(prepared: up.Prepared, platform: SwarmPlatform, inside: Inside, options: PlanOptions) -> RolloutPlan:
+    return deployment.plan(
+        prepared,
+        platform,
+        inside,
+        remove_leftovers=options.remove_leftovers,
+        abandons_database=options.abandon_database,
+    )
 
 
 def _reclaim_postgres(inside: Inside, prepared: up.Prepared, platform: SwarmPlatform) -> None:

@@ -44,6 +44,7 @@ from rmqcluster.deploy.relocation import handover
 from rmqcluster.deploy.relocation.copies import Role
 from rmqcluster.deploy.relocation.data_directory import MARK
 from rmqcluster.deploy.relocation.transfer import MoveProgress, MoveRequest
+from rmqcluster.deploy.relocation.volumes import BrokerData
 from rmqcluster.errors import ConfigurationError, NotRunning
 
 REDIS_START_SECONDS = 30.0
@@ -89,7 +90,7 @@ class Machine(NetworkRequests):
         except ConfigurationError as error:
             needs.append(str(error))
         present = replace(settings, paths=move.present.paths) if is_moving else settings
-        data = handover.copy_here(present)
+        data = handover.copy_here(BrokerData(present))
         disk = Disk(has_data=False) if data.role is Role.ARRIVING else DataVolume(present).read()
         own_name = self._own_name(identity)
         files = self._read(layout.MEMBER_FILES)

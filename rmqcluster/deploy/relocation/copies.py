@@ -71,7 +71,7 @@ def refusals(copies: Mapping[str, DataCopy], target: str) -> Iterator[str]:
         return
     assert source is not None
     if arrival.role is Role.UNMARKED or (arrival.has_archives and not arrival.is_marked):
-        yield f"{target} has earlier data of this member, which would be overwritten. Remove it there, or move it away"
+        yield f"{target} has earlier data, which would be overwritten. Remove it there, or move it away"
     yield from (f"on {source}, {line}" for line in copies[source].unmovable)
     needed_bytes = copies[source].size_bytes * (1 + SPARE_SHARE) - arrival.size_bytes
     if needed_bytes > arrival.free_bytes:

@@ -1,4 +1,4 @@
-"""The two ends of a move between hosts, each of which runs on its host as the broker's user.
+"""The two ends of a move between hosts, each of which runs on its host with its `MovableData`.
 
 The functions raise OSError, or an RmqclusterError if the data is in use or is not the copy that they may act on.
 """
@@ -8,33 +8,28 @@ import secrets
 import shutil
 import stat
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
 from rmqcluster.base.amounts import mebibytes
 from rmqcluster.base.atomic import delete, sync_directory
-from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.load import load
-from rmqcluster.base.config.settings import Settings
-from rmqcluster.base.process import lock
 from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.node import move_mark
-from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.move_mark import MoveMark
 from rmqcluster.deploy.relocation import mirror
 from rmqcluster.deploy.relocation.channel import Channel, RemoteMirror, accepted, connected
 from rmqcluster.deploy.relocation.copies import DataCopy, Role
-from rmqcluster.deploy.relocation.data_directory import DataDirectory
 from rmqcluster.deploy.relocation.mirror import Entry, LocalMirror
 from rmqcluster.deploy.relocation.transfer import MoveAction, MoveRequest
+from rmqcluster.deploy.relocation.volumes import BrokerData, MovableData, PostgresData
 from rmqcluster.errors import OperationRefused
 
-LOCK_SECONDS = 90.0  # for a member or an earlier transfer that is still ending
+LOCK_SECONDS = 90.0  # for a server or an earlier transfer that is still ending
 PROGRESS_SECONDS = 10.0
-SHORT_PASS_SECONDS = 5.0  # after such a pass, little is left for the time in which the member is stopped
+SHORT_PASS_SECONDS = 5.0  # after such a pass, little is left for the time in which the server is stopped
 PASSES_MAX = 4
 UNMOVABLE_MAX = 5
 NICENESS = 10  # beside a running broker
@@ -42,47 +37,52 @@ NICENESS = 10  # beside a running broker
 
 def answer(request: MoveRequest, say: Say) -> dict[str, Any]:
     """Carry out the request on this host. Only an inspection has an answer that is not empty."""
-    settings = load(request.identity, None, role="client")
+    volume: MovableData = (
+        PostgresData(Path(request.database))
+        if request.database
+        else BrokerData(load(request.identity, None, role="client"))
+    )
     meeting = request.address, request.port, request.key_file
     match MoveAction(request.action):
         case MoveAction.INSPECT:
-            return asdict(inspect(settings))
+            return asdict(inspect(volume))
         case MoveAction.RELEASE:
-            release(settings, request.token)
+            release(volume, request.token)
         case MoveAction.DISCARD:
-            discard(settings)
+            discard(volume)
         case MoveAction.RECEIVE:
             with accepted(*meeting) as sender:
-                receive(settings, sender)
+                receive(volume, sender)
         case MoveAction.SEND_AHEAD:
             os.nice(NICENESS)
             with connected(*meeting) as receiver:
-                send_ahead(settings, receiver, say)
+                send_ahead(volume, receiver, say)
         case MoveAction.HAND_OVER:
             with connected(*meeting) as receiver:
-                hand_over(settings, receiver, say)
+                hand_over(volume, receiver, say)
     return {}
 
 
-def copy_here(settings: Settings) -> DataCopy:
+def copy_here(volume: MovableData) -> DataCopy:
     """Return the role and the token of the data on this host. That is quick."""
-    if mark := MoveMark.read(settings.paths.mnesia_base):
+    if mark := MoveMark.read(volume.directory.base):
         return DataCopy(Role.LEFT if mark.has_left else Role.ARRIVING, mark.token)
-    return DataCopy(Role.UNMARKED if DataVolume(settings).read().has_data else Role.NOTHING)
+    return DataCopy(Role.UNMARKED if volume.has_data() else Role.NOTHING)
 
 
-def inspect(settings: Settings) -> DataCopy:
+def inspect(volume: MovableData) -> DataCopy:
     """Return all that a plan needs to know of the data on this host, and change nothing."""
-    directory = _directory(settings)
+    directory = volume.directory
     entries = mirror.listing(directory)
     unmovable = [line for name, entry in entries.items() if (line := _why_unmovable(directory.base / name, entry))]
     nearest = next(path for path in (directory.base, *directory.base.parents) if path.exists())
     storage = ""
     with suppress(FileNotFoundError):
-        status = (directory.state_directory / lock.FILE_NAME).stat()
-        storage = f"{status.st_ino} {status.st_ctime_ns}"  # no copy can keep both
+        if file := volume.lasting_file():
+            status = file.stat()
+            storage = f"{status.st_ino} {status.st_ctime_ns}"  # no copy can keep both
     return replace(
-        copy_here(settings),
+        copy_here(volume),
         size_bytes=sum(entry.size for entry in entries.values()),
         free_bytes=shutil.disk_usage(nearest).free,
         has_archives=directory.has_archives(),
@@ -99,59 +99,60 @@ def _why_unmovable(path: Path, entry: Entry) -> str:
     return ""
 
 
-def send_ahead(settings: Settings, channel: Channel, say: Say) -> None:
-    """Copy the data of a running member, and then what has changed meanwhile, until that takes little time."""
-    _begin(settings, channel)
+def send_ahead(volume: MovableData, channel: Channel, say: Say) -> None:
+    """Copy the data of a running server, and then what has changed meanwhile, until that takes little time."""
+    _begin(volume, channel)
     for _ in range(PASSES_MAX):
         began_at = time.monotonic()
-        _copy(settings, channel, say, is_stopped=False)
+        _copy(volume, channel, say, is_stopped=False)
         if time.monotonic() - began_at < SHORT_PASS_SECONDS:
             break
     channel.ask("end")
 
 
-def hand_over(settings: Settings, channel: Channel, say: Say) -> None:
-    """Complete the copy of a stopped member, and make that the valid one."""
-    with _locked(settings):
-        _begin(settings, channel)
-        _copy(settings, channel, say, is_stopped=True)
+def hand_over(volume: MovableData, channel: Channel, say: Say) -> None:
+    """Complete the copy of a stopped server, and make that the valid one."""
+    with volume.locked(LOCK_SECONDS):
+        _begin(volume, channel)
+        _copy(volume, channel, say, is_stopped=True)
         token = secrets.token_hex(16)
-        channel.ask("seal", token)
-        MoveMark(has_left=True, token=token).write(settings.paths.mnesia_base)
+        channel.ask("seal", token, *volume.access())
+        MoveMark(has_left=True, token=token).write(volume.directory.base)
         channel.ask("release")
 
 
-def _begin(settings: Settings, channel: Channel) -> None:
-    if copy_here(settings).role is not Role.UNMARKED:
-        raise OperationRefused(f"{settings.paths.mnesia_base} does not have the valid data of {settings.node}")
+def _begin(volume: MovableData, channel: Channel) -> None:
+    if copy_here(volume).role is not Role.UNMARKED:
+        raise OperationRefused(f"{volume.directory.base} does not have the valid data of {volume.directory.node}")
     channel.ask("begin")
 
 
-def _copy(settings: Settings, channel: Channel, say: Say, *, is_stopped: bool) -> None:
+def _copy(volume: MovableData, channel: Channel, say: Say, *, is_stopped: bool) -> None:
     said_at = time.monotonic()
-    for left_bytes in mirror.update(_directory(settings), RemoteMirror(channel), is_stopped=is_stopped):
+    for left_bytes in mirror.update(volume.directory, RemoteMirror(channel), is_stopped=is_stopped):
         if time.monotonic() - said_at >= PROGRESS_SECONDS:
             said_at = time.monotonic()
             say(f"{mebibytes(left_bytes)} are left to copy")
 
 
-def receive(settings: Settings, channel: Channel) -> None:
+def receive(volume: MovableData, channel: Channel) -> None:
     """Do what the sender asks, until it has finished."""
-    base = settings.paths.mnesia_base
+    base = volume.directory.base
     channel.receive()  # the sender has the valid data
-    with _locked(settings):
-        present = copy_here(settings)
-        if not present.is_marked and (present.role is Role.UNMARKED or _directory(settings).has_archives()):
-            raise OperationRefused(f"{base} has other data of {settings.node}, which is not overwritten")
+    with volume.locked(LOCK_SECONDS):
+        present = copy_here(volume)
+        if not present.is_marked and (present.role is Role.UNMARKED or volume.directory.has_archives()):
+            raise OperationRefused(f"{base} has other data of {volume.directory.node}, which is not overwritten")
         MoveMark().write(base)
         channel.send()
-        target = LocalMirror(_directory(settings))
-        while _serve(channel, target, base):
+        target = LocalMirror(volume.directory)
+        while _serve(channel, target, volume):
             pass
 
 
-def _serve(channel: Channel, target: LocalMirror, base: Path) -> bool:
+def _serve(channel: Channel, target: LocalMirror, volume: MovableData) -> bool:
     """Carry out one request, and tell whether more will follow."""
+    base = volume.directory.base
     words, content = channel.receive()
     match words:
         case ["listing"]:
@@ -169,7 +170,8 @@ def _serve(channel: Channel, target: LocalMirror, base: Path) -> bool:
         case ["sync"]:
             target.sync()
             channel.send()
-        case ["seal", token]:
+        case ["seal", token, *access]:
+            volume.grant(access)
             MoveMark(token=token).write(base)
             channel.send()
         case ["release" | "end" as request]:
@@ -182,39 +184,25 @@ def _serve(channel: Channel, target: LocalMirror, base: Path) -> bool:
     return True
 
 
-def release(settings: Settings, token: str) -> None:
+def release(volume: MovableData, token: str) -> None:
     """Let a complete copy start, for which the old host has already given up its own with this token."""
-    with _locked(settings):
-        if MoveMark.read(settings.paths.mnesia_base) == MoveMark(token=token):
-            _unmark(settings.paths.mnesia_base)
+    with volume.locked(LOCK_SECONDS):
+        if MoveMark.read(volume.directory.base) == MoveMark(token=token):
+            _unmark(volume.directory.base)
 
 
-def discard(settings: Settings) -> None:
-    """Delete the data and the cookie on this host if they are marked, and otherwise do nothing."""
-    if not copy_here(settings).is_marked:
+def discard(volume: MovableData) -> None:
+    """Delete the data on this host if it is marked, with a member's cookie. Otherwise do nothing."""
+    if not copy_here(volume).is_marked:
         return
-    with _locked(settings):
-        if copy_here(settings).is_marked:
-            cookies = (settings.paths.home / name for name in (COOKIE_FILE, KEYRING_FILE))
-            for path in (*cookies, *_directory(settings).entries()):
+    with volume.locked(LOCK_SECONDS):
+        if copy_here(volume).is_marked:
+            for path in (*volume.secret_files(), *volume.directory.entries()):
                 delete(path)
-            sync_directory(settings.paths.mnesia_base)
-            _unmark(settings.paths.mnesia_base)
+            sync_directory(volume.directory.base)
+            _unmark(volume.directory.base)
 
 
 def _unmark(base: Path) -> None:
     (base / move_mark.FILE_NAME).unlink()
     sync_directory(base)
-
-
-@contextmanager
-def _locked(settings: Settings) -> Iterator[None]:
-    """Hold the lock that a supervisor and its broker hold while they run."""
-    DataVolume(settings).create_directory()
-    with closing(lock.DirectoryLock(_directory(settings).state_directory, "a move")) as directory_lock:
-        directory_lock.acquire(LOCK_SECONDS, lambda _: None)
-        yield
-
-
-def _directory(settings: Settings) -> DataDirectory:
-    return DataDirectory(settings.paths.mnesia_base, settings.node)

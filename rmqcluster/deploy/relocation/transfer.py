@@ -42,6 +42,7 @@ class MoveRequest:
     port: int = 0
     # The `MoveEnd` fills these in.
     identity: Mapping[str, str] = field(default_factory=dict)  # the settings that name the member and its directories
+    database: str = ""  # in place of `identity`: where the volume of the task database is mounted
     key_file: str = ""
 
 

@@ -22,6 +22,7 @@ SCHEDULER_ROLE = "scheduler"
 WORKER_ROLE = "worker"
 PROXY_ROLE = "proxy"
 PROXY = "rabbitmq-proxy"  # the name of the proxy's service
+ON_NODE = "node.id == "  # begins the constraint that ties a service to one host
 STREAM_PORT = 5552
 DEFAULT_SIZE = 3
 MEMBERS = tuple(f"rabbitmq{number}" for number in range(1, max(SIZES) + 1))  # every name that a broker can have

@@ -1,6 +1,7 @@
 """Wherever a handover breaks off, at most one copy can start, and the valid one is known."""
 
 import itertools
+import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
@@ -13,6 +14,7 @@ from rmqcluster.broker.node.move_mark import FILE_NAME, refuse_marked
 from rmqcluster.deploy.pki.issuing import new_shared_key
 from rmqcluster.deploy.relocation import channel, copies, handover
 from rmqcluster.deploy.relocation.copies import DataCopy, Role
+from rmqcluster.deploy.relocation.volumes import BrokerData, PostgresData
 from rmqcluster.errors import IdentityRefused, OperationRefused
 from tests.support.redis_server import free_port
 
@@ -29,13 +31,11 @@ def _without_sync(monkeypatch):
 class Hosts:
     def __init__(self, top):
         self.top = top
-        self.settings = {
-            name: load(
-                {"RABBITMQ_NODENAME": NODE, "RABBITMQ_MNESIA_BASE": str(top / name / "data")}, None, role="client"
-            )
-            for name in ("old", "new")
-        }
+        self.volumes = {name: self.volume(top / name / "data") for name in ("old", "new")}
         self.write("old", MESSAGES, "confirmed")
+
+    def volume(self, base):
+        return BrokerData(load({"RABBITMQ_NODENAME": NODE, "RABBITMQ_MNESIA_BASE": str(base)}, None, role="client"))
 
     def path(self, host, name=""):
         return self.top / host / "data" / name
@@ -49,11 +49,11 @@ class Hosts:
         return str(self.top / name)
 
     def copies(self):
-        return {name: handover.inspect(settings) for name, settings in self.settings.items()}
+        return {name: handover.inspect(volume) for name, volume in self.volumes.items()}
 
     def startable(self):
         names = []
-        for name in self.settings:
+        for name in self.volumes:
             with suppress(IdentityRefused):
                 refuse_marked(self.path(name))
                 names += [name] if self.path(name, MESSAGES).exists() else []
@@ -66,18 +66,28 @@ class Hosts:
 
         def receive():
             with channel.accepted("127.0.0.1", port, key) as sender:
-                handover.receive(self.settings[target], sender)
+                handover.receive(self.volumes[target], sender)
 
         def send():
             with channel.connected("127.0.0.1", port, key) as receiver:
                 counter = itertools.count()
                 for method in ("send", "receive"):
                     setattr(receiver, method, dying(getattr(receiver, method), counter, messages))
-                act(self.settings[source], receiver, print)
+                act(self.volumes[source], receiver, print)
 
         with ThreadPoolExecutor() as pool:
             ends = pool.submit(receive), pool.submit(send)
         return [end.exception() for end in ends if end.exception()]
+
+
+class DatabaseHosts(Hosts):
+    def __init__(self, top):
+        super().__init__(top)
+        self.write("old", "18/docker/PG_VERSION", "18")
+
+    def volume(self, base):
+        base.mkdir(parents=True)
+        return PostgresData(base)
 
 
 def dying(method, counter, limit):
@@ -95,18 +105,19 @@ def hosts(tmp_path, monkeypatch):
     return Hosts(tmp_path)
 
 
-def test_a_handover_may_break_off_anywhere(hosts, tmp_path):
+@pytest.mark.parametrize("kind", [Hosts, DatabaseHosts])
+def test_a_handover_may_break_off_anywhere(hosts, tmp_path, kind):
     outcomes = set()
     for messages in itertools.count():
         (tmp_path / str(messages)).mkdir()
-        hosts = Hosts(tmp_path / str(messages))
+        hosts = kind(tmp_path / str(messages))
         errors = hosts.transfer(messages=messages)
         holder = copies.holder(hosts.copies(), "new")
         outcomes.add((holder, *hosts.startable()))
         assert hosts.path(holder, MESSAGES).read_text() == "confirmed"
         assert not list(copies.refusals(hosts.copies(), "new"))
 
-        handover.release(hosts.settings[holder], hosts.copies()[holder].token or "none")
+        handover.release(hosts.volumes[holder], hosts.copies()[holder].token or "none")
         assert holder == "new" or not hosts.transfer()
         assert hosts.startable() == ["new"]
         if not errors:
@@ -144,7 +155,7 @@ def test_earlier_data_on_the_new_host_is_neither_overwritten_nor_discarded(hosts
 
     assert "has earlier data" in next(copies.refusals(hosts.copies(), "new"))
     assert OperationRefused in map(type, hosts.transfer())
-    handover.discard(hosts.settings["new"])
+    handover.discard(hosts.volumes["new"])
 
     assert hosts.path("new", file).read_text() == "earlier"
 
@@ -155,7 +166,7 @@ def test_an_old_copy_is_never_sent_and_is_discarded_with_its_cookie(hosts):
     hosts.write("old", "notes", "the operator's")
 
     assert OperationRefused in map(type, hosts.transfer())
-    handover.discard(hosts.settings["old"])
+    handover.discard(hosts.volumes["old"])
 
     assert hosts.startable() == ["new"]
     assert [path.name for path in (hosts.top / "old").rglob("*") if path.is_file()] == ["notes"]
@@ -209,3 +220,40 @@ def test_a_sender_with_another_key_is_turned_away(hosts, monkeypatch):
                 pass
 
     assert isinstance(receiver.exception(), OSError)
+
+
+@pytest.fixture
+def databases(hosts, tmp_path):
+    return DatabaseHosts(tmp_path / "databases")
+
+
+def test_a_database_arrives_with_its_owner_and_modes(databases):
+    owner = (70, 71) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
+    os.chown(databases.path("old", "18/docker/PG_VERSION"), *owner)
+    databases.path("old", "18/docker").chmod(0o700)
+    databases.path("old").chmod(0o1777)
+
+    assert not databases.transfer()
+
+    statuses = [path.stat() for path in (databases.path("new"), *databases.path("new").rglob("*"))]
+    assert {(status.st_uid, status.st_gid) for status in statuses} == {owner}
+    assert [databases.path("new", name).stat().st_mode & 0o7777 for name in ("", "18/docker")] == [0o1777, 0o700]
+    handover.discard(databases.volumes["old"])
+    assert not list(databases.path("old").iterdir())
+
+
+def test_a_running_database_is_not_handed_over(databases, monkeypatch):
+    monkeypatch.setattr(handover, "LOCK_SECONDS", 0)
+    with databases.volumes["old"].locked(0):
+        assert "is in use by another container" in str(databases.transfer())
+
+    assert databases.startable() == ["old"]
+
+
+@pytest.mark.parametrize("file", ["data/PG_VERSION", "notes"])
+def test_a_database_overwrites_no_file_on_the_new_host(databases, file):
+    databases.write("new", file, "earlier")
+
+    assert "has earlier data" in next(copies.refusals(databases.copies(), "new"))
+    assert OperationRefused in map(type, databases.transfer())
+    assert databases.path("new", file).read_text() == "earlier"

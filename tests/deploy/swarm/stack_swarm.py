@@ -26,6 +26,7 @@ def deploy_quickly(monkeypatch):
 
     monkeypatch.setattr(stack_file, "text", as_json)
     monkeypatch.setattr(volume_files, "read", lambda *_: b"")  # it runs no jobs
+    monkeypatch.setattr(containers, "on_hosts", lambda *_: {})
     monkeypatch.setattr(containers, "try_images", FakeSwarm.try_images)
     for module in (stack_contents, stack_label, wanted):
         monkeypatch.setattr(module, "slow_hash", quick_hash)
@@ -101,9 +102,12 @@ class FakeSwarm(FakeEngine):
         }
 
     def label_node(self, node_id, labels):
-        self.hosts = tuple(
-            replace(node, labels=node.labels | labels) if node.id == node_id else node for node in self.hosts
-        )
+        def labelled(node):
+            return replace(
+                node, labels={name: text for name, text in (node.labels | labels).items() if text is not None}
+            )
+
+        self.hosts = tuple(labelled(node) if node.id == node_id else node for node in self.hosts)
 
     def has_volumes(self, stack):
         return bool(self.volumes)

@@ -16,7 +16,7 @@ from rmqcluster.base.config import parse
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.swarm.compose import normal_form, stack_file
 from rmqcluster.deploy.swarm.compose.stack_label import RENDERED_LABEL, stands_for
-from rmqcluster.deploy.swarm.facts import Service
+from rmqcluster.deploy.swarm.facts import ON_NODE, POSTGRES_ROLE, Service
 from rmqcluster.errors import ConfigurationError
 
 VOLUMES_LABEL = "rmqcluster.volumes"  # Docker's names for a service's volumes; the description has only keys
@@ -169,7 +169,11 @@ def _lists(
 ) -> Iterator[tuple[str, Iterable[Any], Iterable[Any]]]:
     """Yield each list whose order Docker may change, as its key, the deployed items and the actual items."""
     container = _at(service.spec, _CONTAINER)
-    yield "placement", set(_at(described, "deploy.placement.constraints") or ()), set(service.constraints)
+    placement = set(_at(described, "deploy.placement.constraints") or ())
+    # `up` ties PostgreSQL to the host that has its data, and checks that constraint itself.
+    is_tied = stack_file.role(described) == POSTGRES_ROLE
+    tie = {constraint for constraint in service.constraints if is_tied and constraint.startswith(ON_NODE)}
+    yield "placement", placement - tie, set(service.constraints) - tie
     for kind, field in (("secrets", "Secret"), ("configs", "Config")):
         # For a secret or config without a name, an earlier release recorded only its key, to which Docker added
         # the stack's name as a prefix. So the names are compared without that prefix.

@@ -8,7 +8,7 @@ from rmqcluster.base.commands import DOWN
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.deploy.swarm import host_job
-from rmqcluster.deploy.swarm.deploy import drain
+from rmqcluster.deploy.swarm.deploy import database_host, drain
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import (
@@ -131,6 +131,8 @@ def remove_volumes(engine: Engine, stack: str, image: str, say: Say) -> bool:
         outcome = outcomes.get(node.id)
         if outcome is not None and outcome.code == 0:
             say(f"  {node.name}: no volume of {stack} is left")
+            if database_host.label(stack) in node.labels:
+                engine.label_node(node.id, {database_host.label(stack): None})
             continue
         all_removed = False
         trouble = "unreachable" if outcome is None else f"not all could be removed ({outcome.err})"

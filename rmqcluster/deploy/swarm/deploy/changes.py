@@ -20,7 +20,7 @@ from rmqcluster.deploy.swarm.compose import by_hand, stack_file
 from rmqcluster.deploy.swarm.compose.stack_label import NOT_SET, ServiceChange, shown
 from rmqcluster.deploy.swarm.deploy import volume_edits
 from rmqcluster.deploy.swarm.deploy.up import Prepared
-from rmqcluster.deploy.swarm.facts import MEMBERS, POSTGRES_ROLE, REDIS_ROLE, ROLE_LABEL, Service
+from rmqcluster.deploy.swarm.facts import MEMBERS, REDIS_ROLE, ROLE_LABEL, Service
 from rmqcluster.deploy.swarm.project import applications, volume_lock
 from rmqcluster.deploy.swarm.project.proxy_wiring import CONFIGURATION, LISTENER_LABEL
 from rmqcluster.deploy.swarm.project.tls_stages import PUBLIC, PUBLIC_SECRETS, STAGE_LABEL
@@ -45,7 +45,6 @@ _OF_TLS = {"tls_ca": AUTHORITY} | {
 _PLACEMENT = "deploy.placement.constraints"
 PROXY_RESTARTS = "its clients are disconnected, on one host after the other, and have to reconnect"
 PROXY_REMOVED = "its clients are disconnected, and cannot reconnect until they are given the members' addresses"
-POSTGRES_STARTS_EMPTY = "its volume stays behind, so on another host it starts empty: back up first, and restore then"
 UNKNOWN = "was deployed by other means, so what differs is unknown"
 
 
@@ -93,8 +92,6 @@ def differences(
         return (*dict.fromkeys(all_lines), PROXY_RESTARTS) if raw_changes != [] or edits else ()
     if service.labels.get(ROLE_LABEL) == REDIS_ROLE and any(change.key == _PLACEMENT for change in selected):
         all_lines.append(REDIS_STARTS_EMPTY)
-    if service.labels.get(ROLE_LABEL) == POSTGRES_ROLE and any(change.key == _PLACEMENT for change in selected):
-        all_lines.append(POSTGRES_STARTS_EMPTY)
     is_stopped = service.replicas == 0 and stack_file.expected_tasks(stack["services"][service.name])
     return tuple(dict.fromkeys([*(["was scaled to zero"] if is_stopped else []), *all_lines]))
 

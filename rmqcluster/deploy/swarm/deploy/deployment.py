@@ -51,7 +51,14 @@ def stack_platform(here: Inside, prepared: Prepared | None, command: str, say: S
         yield platform
 
 
-def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_leftovers: bool = False) -> RolloutPlan:
+def plan(
+    prepared: Prepared,
+    platform: SwarmPlatform,
+    inside: Inside,
+    *,
+    remove_leftovers: bool = False,
+    abandons_database: bool = False,
+) -> RolloutPlan:
     """Return the plan for the rollout, with all refusals and warnings. Nothing is changed.
 
     The configuration files are validated only if a step acts on a member, or applies the definitions.
@@ -65,7 +72,11 @@ def plan(prepared: Prepared, platform: SwarmPlatform, inside: Inside, *, remove_
     volumes = volume_edits.check(engine, prepared, services)
     images = image_presence.check(engine, prepared, services)
     swarm_refusals = tuple(refusals.refusals(prepared, services, inside))
-    moves = platform.moves.plan() if platform.moves and not images.problems else RolloutPlan()
+    moves = (
+        platform.moves.plan(abandons_database=abandons_database)
+        if platform.moves and not images.problems
+        else RolloutPlan()
+    )
     basic_plan = Observer(platform, remove_leftovers=remove_leftovers).plan()
     validated = validation.Validated()
     if any(step.kind is StepKind.DEFINE or set(step.names) & set(MEMBERS) for step in basic_plan.steps):
@@ -135,7 +146,6 @@ def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous
     engine = inside.engine
     stack_name = prepared.project.stack
     stack = prepared.stack
-    platform.clear_moves()
     platform.note_schedulers()
     platform.probe.close()  # the probe's container has mounted secrets and configs, which may be removed below
     platform.await_companions(
@@ -145,6 +155,7 @@ def finish(prepared: Prepared, platform: SwarmPlatform, inside: Inside, previous
     old_secrets_file = previous if previous and previous.exists() else None
     if POSTGRES in platform.deployed or (old_secrets_file and POSTGRES in stack["services"]):
         _log_in_to_postgres(inside, old_secrets_file)
+    platform.clear_moves()  # only now is a database that has moved known to serve
     secrets, configs = ({str(entry["name"]) for entry in stack[kind].values()} for kind in ("secrets", "configs"))
     engine.remove_secrets(
         [secret_id for secret, secret_id in engine.secrets(stack_name).items() if secret not in secrets]

@@ -4,6 +4,8 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from rmqcluster.base.commands import BUILD_UP, UP
+from rmqcluster.deploy.swarm.deploy import database_host
+from rmqcluster.deploy.swarm.deploy.inside import POSTGRES
 from rmqcluster.deploy.swarm.deploy.up import Prepared
 from rmqcluster.deploy.swarm.deploy.validation import Validated
 from rmqcluster.deploy.swarm.engine import containers
@@ -45,7 +47,9 @@ def _newly_needed(engine: Engine, prepared: Prepared, services: Mapping[str, Ser
         if wanted["deploy"].get("replicas") == 0 or not preflight.is_placement_known(wanted):
             continue
         deployed = services.get(name)
-        for node in other_nodes:
+        tie = database_host.tied_to(deployed) if deployed and name == POSTGRES else set()
+        stays_on = [node for node in preflight.hosts_for(wanted, engine.nodes()) if node.id in tie] if tie else []
+        for node in (node for node in other_nodes if node in stays_on or not stays_on):
             is_as_before = (
                 deployed and deployed.image == wanted["image"] and preflight.fulfils(node, deployed.constraints)
             )

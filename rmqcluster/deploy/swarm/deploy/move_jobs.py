@@ -1,6 +1,7 @@
-"""Handles a request of a move between hosts in a Swarm job, with a member's volume and as its user."""
+"""Handles a request of a move between hosts in a Swarm job, with the volume of a member or of the task database."""
 
 import secrets
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
@@ -13,41 +14,35 @@ from rmqcluster.base.config import table
 from rmqcluster.base.retry import Retry
 from rmqcluster.deploy import remote
 from rmqcluster.deploy.relocation.transfer import MoveProgress, MoveRequest
+from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.deploy.swarm.facts import Node, Service
+from rmqcluster.deploy.swarm.facts import MEMBERS, Node, Service
+from rmqcluster.deploy.swarm.project import volume_lock
 
 PORT = 25672
 
 
 @dataclass(frozen=True, slots=True)
-class MemberData:
-    """Where a deployed member keeps its data."""
+class ServiceData(ABC):
+    """Where a service keeps its data, going by its specification."""
 
-    service: Service
-
-    @property
-    def identity(self) -> dict[str, str]:
-        """The settings that name the member and its directories."""
-        variables = dict(line.partition("=")[::2] for line in self.container.get("Env") or ())
-        paths = {
-            row.name: variables[row.name] for row in (table.MNESIA_BASE, table.BROKER_HOME) if variables.get(row.name)
-        }
-        return {table.NODENAME.name: f"rabbit@{self.service.name}", **paths}
+    name: str
+    container: Mapping[str, Any]
 
     @property
-    def container(self) -> Mapping[str, Any]:
-        return dict(self.service.spec.get("TaskTemplate", {}).get("ContainerSpec", {}))
-
-    @property
+    @abstractmethod
     def mounts(self) -> list[Mapping[str, Any]]:
         """The volumes and directories of the host that have its data."""
-        base = PurePosixPath(self.identity.get(table.MNESIA_BASE.name, str(table.MNESIA_BASE.default)))
-        return [
-            mount
-            for mount in self._writable_mounts
-            if base.is_relative_to(mount["Target"]) or PurePosixPath(mount["Target"]).is_relative_to(base)
-        ]
+
+    @property
+    @abstractmethod
+    def user(self) -> str:
+        """The user of the jobs that copy it."""
+
+    @abstractmethod
+    def addressed(self, request: MoveRequest) -> MoveRequest:
+        """Return the request with what tells a job where the data is."""
 
     @property
     def other_mounts(self) -> list[Mapping[str, Any]]:
@@ -63,6 +58,16 @@ class MemberData:
         return any(driver.get("Options") for driver in self._drivers)
 
     @property
+    def is_local(self) -> bool:
+        """Whether the data is on one host's disk, as far as the specification tells."""
+        file_systems = {(driver.get("Options") or {}).get("type") for driver in self._drivers}
+        return bool(self.mounts) and not self.has_plugin_volume and file_systems.isdisjoint(("nfs", "nfs4", "cifs"))
+
+    @property
+    def _variables(self) -> dict[str, str]:
+        return dict(line.partition("=")[::2] for line in self.container.get("Env") or ())
+
+    @property
     def _drivers(self) -> list[Mapping[str, Any]]:
         return [(mount.get("VolumeOptions") or {}).get("DriverConfig") or {} for mount in self.mounts]
 
@@ -73,14 +78,79 @@ class MemberData:
         ]
 
 
+class MemberData(ServiceData):
+    """Where a member keeps its data."""
+
+    @property
+    def mounts(self) -> list[Mapping[str, Any]]:
+        base = PurePosixPath(self._variables.get(table.MNESIA_BASE.name) or str(table.MNESIA_BASE.default))
+        return [
+            mount
+            for mount in self._writable_mounts
+            if base.is_relative_to(mount["Target"]) or PurePosixPath(mount["Target"]).is_relative_to(base)
+        ]
+
+    @property
+    def user(self) -> str:
+        return str(self.container.get("User", ""))
+
+    def addressed(self, request: MoveRequest) -> MoveRequest:
+        variables = self._variables
+        paths = {
+            row.name: variables[row.name] for row in (table.MNESIA_BASE, table.BROKER_HOME) if variables.get(row.name)
+        }
+        return replace(request, identity={table.NODENAME.name: f"rabbit@{self.name}", **paths})
+
+
+class DatabaseData(ServiceData):
+    """Where PostgreSQL keeps its data: in one volume, the one that its entrypoint locks."""
+
+    @classmethod
+    def wanted(cls, stack_name: str, stack: stack_file.Stack, name: str) -> "DatabaseData":
+        """Describe a service of the stack file, which is not deployed."""
+        service = stack["services"][name]
+        mounts = []
+        for mount in service.get("volumes", ()):
+            source = mount.get("source")
+            declared = stack["volumes"].get(source) or {}
+            if source and mount["type"] == "volume":
+                source = stack_file.docker_name(stack_name, source, declared)
+            driver = {"Name": declared.get("driver"), "Options": stack_file.as_strings(declared.get("driver_opts"))}
+            options = {"VolumeOptions": {"DriverConfig": driver}} if any(driver.values()) else {}
+            mounts.append({"Type": mount["type"], "Source": source, "Target": mount["target"], **options})
+        return cls(name, {"Mounts": mounts, "Env": [f"PGDATA={service['environment'].get('PGDATA') or ''}"]})
+
+    @property
+    def mounts(self) -> list[Mapping[str, Any]]:
+        by_target = {mount["Target"]: mount for mount in self._writable_mounts}
+        directory = PurePosixPath(self._variables.get("PGDATA") or volume_lock.POSTGRES_DATA)
+        # The image may name a directory of its own, such as 18/docker, which then has the mount.
+        below = (target for target in by_target if PurePosixPath(target).is_relative_to(directory.parent))
+        target = volume_lock.holding(directory, by_target) or next(below, None)
+        return [by_target[target]] if target else []
+
+    @property
+    def user(self) -> str:
+        return "0"
+
+    def addressed(self, request: MoveRequest) -> MoveRequest:
+        return replace(request, database=self.mounts[0]["Target"])
+
+
+def data_of(service: Service) -> ServiceData:
+    """Return where a deployed member, or the deployed PostgreSQL, keeps its data."""
+    kind = MemberData if service.name in MEMBERS else DatabaseData
+    return kind(service.name, service.spec.get("TaskTemplate", {}).get("ContainerSpec", {}))
+
+
 @dataclass(frozen=True, slots=True)
 class JobEnd:
-    """One host of a move. The other end reaches it as `alias`, on the member's network."""
+    """One host of a move. The other end reaches it as `alias`, on the network of the service that moves."""
 
     engine: Engine
     stack: str
     image: str
-    data: MemberData
+    data: ServiceData
     node: Node
     is_mounted: bool = True  # False keeps an inspection from creating the volume
     alias: str = field(default_factory=lambda: f"move-{secrets.token_hex(6)}")
@@ -94,7 +164,7 @@ class JobEnd:
         container = {
             "Image": self.image,
             "Command": ["python3"],
-            "User": self.data.container.get("User", ""),
+            "User": self.data.user,
             "Mounts": self.data.mounts if self.is_mounted else [],
         }
         networks = []
@@ -106,9 +176,9 @@ class JobEnd:
                 cleanup.callback(self.engine.remove_secrets, [secret_id])
                 container["Secrets"] = [docker.types.SecretReference(secret_id, secret)]
                 request = replace(request, key_file=containers.mounted(secret))
-                network = self.data.service.spec["TaskTemplate"]["Networks"][0]["Target"]
+                network = self.engine.services(self.stack)[self.data.name].spec["TaskTemplate"]["Networks"][0]["Target"]
                 networks = [{"Target": network, "Aliases": [self.alias]}]
-            container["Args"] = remote.job_arguments(replace(request, identity=self.data.identity))
+            container["Args"] = remote.job_arguments(self.data.addressed(request))
             job = cleanup.enter_context(containers.move_job(self.engine, self.stack, self.node.id, container, networks))
             yield lambda: self._progress(job)
 

@@ -231,6 +231,8 @@ class SwarmPlatform:
         self.deployed.update(names)
         self._is_probe_outdated |= MEMBERS[0] in names and MEMBERS[0] in before
         self.await_companions([name for name in names if name in EARLY])
+        if self.moves:
+            self.moves.note_running(names)
 
     def install(self, credential: str) -> None:
         """Make the running members, Redis or PostgreSQL accept the new value of a credential."""
@@ -272,7 +274,7 @@ class SwarmPlatform:
         await_running(self._engine, self._stack, long_running, RUN_SECONDS, self._say, self._old_tasks)
 
     def clear_moves(self) -> None:
-        """Delete the copies that members have left behind on other hosts."""
+        """Delete the copies that members or the database have left behind on other hosts."""
         if self.moves:
             self.moves.clear(self._say)
 
@@ -304,7 +306,8 @@ class SwarmPlatform:
         for name, service in self._engine.services(self._stack).items():
             if name in names and by_hand.IMAGE in (by_hand.changes(service) or ()):
                 specs.forget_deployed_image(self._engine, service.id)
-        text = stack_file.text(stack_file.part(prepared.deployable(prepared.largest), names))
+        assert self.moves is not None
+        text = stack_file.text(self.moves.tied(stack_file.part(prepared.deployable(prepared.largest), names)))
         self._engine.deploy(self._stack, text, str(prepared.project.directory))
 
     def _make_secrets(self, prepared: Prepared) -> None:
@@ -448,6 +451,7 @@ class SwarmPlatform:
     def _companions(self, services: Mapping[str, Service], due: Mapping[str, str]) -> tuple[Companion, ...]:
         """Return the services other than members that have to be deployed or removed."""
         assert self._prepared is not None
+        assert self.moves is not None
         # A server whose password is changing is not deployed early: a restart with the new password would lock
         # out the clients that still have the old one.
         early = [name for name, secret in ((REDIS, REDIS_PASS), (POSTGRES, POSTGRES_PASS)) if secret not in due]
@@ -455,7 +459,8 @@ class SwarmPlatform:
             early.append(PROXY)  # it has to know the new members before the old ones restart
         companions = []
         for name in self._wanted.keys() - brokers(self._prepared.stack):
-            if differences := self._differences(services[name]) if name in services else ("new",):
+            service = services.get(name)
+            if differences := (*self._differences(service), *self.moves.missing_tie(service)) if service else ("new",):
                 logs_in = stack_file.role(self._wanted[name]) in (SCHEDULER_ROLE, WORKER_ROLE)
                 awaits_account = logs_in and name not in services
                 companions.append(Companion(name, differences, early=name in early, awaits_account=awaits_account))

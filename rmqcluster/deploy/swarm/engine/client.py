@@ -147,11 +147,12 @@ class Engine:
         with docker_errors():
             return tuple(sorted((_node(raw_node) for raw_node in self.api.nodes()), key=lambda node: node.name))
 
-    def label_node(self, node_id: str, labels: Mapping[str, str]) -> None:
-        """Add these labels to those that the node has."""
+    def label_node(self, node_id: str, labels: Mapping[str, str | None]) -> None:
+        """Add these labels to those that the node has. None removes one."""
         with docker_errors():
             node = self.api.inspect_node(node_id)
-            spec = {**node["Spec"], "Labels": {**(node["Spec"].get("Labels") or {}), **labels}}
+            merged = {**(node["Spec"].get("Labels") or {}), **labels}
+            spec = {**node["Spec"], "Labels": {name: text for name, text in merged.items() if text is not None}}
             self.api.update_node(node_id, node["Version"]["Index"], spec)
 
     def has_volumes(self, stack: str) -> bool:

@@ -18,6 +18,7 @@ from docker.errors import APIError
 from docker.types import Mount
 
 from rmqcluster.base.strict_json import parse_json
+from rmqcluster.broker.node import move_mark
 from rmqcluster.deploy.releases import Releases
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.compose.stack_file import Stack
@@ -56,9 +57,9 @@ print(find_scripts(os.environ).version or "")')"
 echo "release=$(python3 -c '{_PRINT_RELEASE}')"
 """
 # What an interrupted first start leaves behind is not a database. image/postgres-start.sh skips the same
-# directories.
-_IN_VOLUME = """
-cd /volume && [ -n "$(ls -A)" ] || exit 0
+# directories. Nor is a copy that a move has marked, which belongs to root until it is complete.
+_IN_VOLUME = f"""
+cd /volume && [ -n "$(ls -A)" ] && [ ! -e {move_mark.FILE_NAME} ] || exit 0
 echo "uid=$(stat -c %u .)"
 for one in . ./* ./*/*; do
   case $one in *.rmqcluster-first-start | *.new) continue ;; esac

@@ -3,13 +3,15 @@
 Redis has no lock of its own, and PostgreSQL's compares process ids, which mean nothing in another container. So each
 server's entrypoint is wrapped in a script that locks the volume. This works with the stack files of any release.
 If the volume cannot be locked at all, the script prints a warning and starts the server anyway.
+PostgreSQL's script also refuses a volume that a move has marked.
 """
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
 from typing import Any
 
+from rmqcluster.broker.node import move_mark
 from rmqcluster.deploy.swarm.compose.stack_file import role
 from rmqcluster.deploy.swarm.facts import POSTGRES_ROLE, REDIS_ROLE
 from rmqcluster.deploy.swarm.project.wiring import Wiring
@@ -18,7 +20,8 @@ NAME = "lock-volume"  # the script's $0
 # The script waits this long for the lock, which is less than Redis' health check allows. Then it exits, and Swarm
 # starts it again.
 WAIT_SECONDS = 25
-_DATA = {REDIS_ROLE: "/data", POSTGRES_ROLE: "/var/lib/postgresql/data"}
+POSTGRES_DATA = "/var/lib/postgresql/data"  # unless the service sets PGDATA
+_DATA = {REDIS_ROLE: "/data", POSTGRES_ROLE: POSTGRES_DATA}
 # The script locks the directory itself, because a lock file could be deleted, needs space, and would make initdb
 # refuse the directory. Each process of the server inherits the locked descriptor.
 # BusyBox's flock has no timeout, and one exit code for all failures; it prints nothing only if somebody else holds the
@@ -39,6 +42,13 @@ until trouble=$(flock -n 9 2>&1); do
   sleep 1
   waited=$((waited + 1))
 done
+"""
+# A move between hosts marks each copy that is not the valid one.
+_MOVED = f"""\
+if [ -e "$volume/{move_mark.FILE_NAME}" ]; then
+  echo "not starting: $volume has an old or unfinished copy from a move. Type:  rmqcluster up" >&2
+  exit 78
+fi
 """
 # runc 1.3.3 mounts /dev/shm with mode 0755, and a stack file cannot set the mode of a tmpfs. In that case
 # PostgreSQL falls back to System V shared memory, which needs no mount.
@@ -63,7 +73,7 @@ def wire(wired: Wiring) -> None:
                 f"script as its entrypoint, and a volume that holds {_data_directory(service)}"
             )
             continue
-        script = _LOCK + (_SHARED_MEMORY if is_postgres else "") + 'exec "$@"'
+        script = _LOCK + (_MOVED + _SHARED_MEMORY if is_postgres else "") + 'exec "$@"'
         service["entrypoint"] = ["/bin/sh", "-c", script, NAME, volume, str(WAIT_SECONDS), *entrypoint]
 
 
@@ -75,7 +85,12 @@ def _data_directory(service: Mapping[str, Any]) -> PurePosixPath:
 def _volume(service: Mapping[str, Any]) -> str | None:
     """Return the mount point of the volume that holds the server's data, or None if there is no such volume."""
     targets = [str(mount["target"]) for mount in service.get("volumes", ()) if mount.get("source")]
-    return max(filter(_data_directory(service).is_relative_to, targets), key=len, default=None)
+    return holding(_data_directory(service), targets)
+
+
+def holding(directory: PurePosixPath, mount_points: Iterable[str]) -> str | None:
+    """Return the mount point whose volume holds this directory, or None."""
+    return max(filter(directory.is_relative_to, mount_points), key=len, default=None)
 
 
 def _as_list(service: Mapping[str, Any], key: str) -> list[str]:

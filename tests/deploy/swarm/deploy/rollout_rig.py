@@ -27,12 +27,12 @@ class Operator:
     def __init__(self, swarm: FakeSwarm, place: Path) -> None:
         self.swarm, self.place, self.said = swarm, place, []
 
-    def up(self, **variables: str) -> list[str]:
+    def up(self, *, abandons_database: bool = False, **variables: str) -> list[str]:
         """What it changed."""
         project = Project(self.place, GIVEN | variables)
         prepared = up.Prepared(project, project, (), project.render(), VERSION, member_image=ImageFacts(VERSION))
         platform = self.platform(prepared)
-        plan = deployment.plan(prepared, platform, self.swarm)
+        plan = deployment.plan(prepared, platform, self.swarm, abandons_database=abandons_database)
         self.said += text.plan_text(plan).splitlines()
         if plan.refusals:
             raise OperationRefused(text.refusal_text(plan))

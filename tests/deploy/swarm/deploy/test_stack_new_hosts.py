@@ -40,7 +40,8 @@ def test_hosts_are_labelled_only_after_a_yes_and_if_there_is_no_data(unlabelled,
     assert stays_unlabelled()
 
     assert run("up")[0] == 0
-    assert tuple(tuple(host.labels) for host in unlabelled.hosts) == new_hosts.LABELS
+    first, *others = new_hosts.LABELS
+    assert [tuple(host.labels) for host in unlabelled.hosts] == [(*first, "rmqcluster.fog.postgres"), *others]
 
 
 def test_labels_are_proposed_only_where_there_is_nothing_to_choose(tmp_path):

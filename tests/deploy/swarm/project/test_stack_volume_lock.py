@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 
+from rmqcluster.broker.node.move_mark import MoveMark
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.project import volume_lock
 from rmqcluster.deploy.swarm.project.wanted import Project
@@ -71,6 +72,17 @@ def test_postgres_does_without_shared_memory_that_it_cannot_write(place, directo
     start[2] = start[2].replace("/dev/shm", directory)
 
     assert run(*start, "echo", "postgres", cwd=place).stdout == f"postgres{added}\n"
+
+
+@pytest.mark.parametrize("released", [False, True])
+def test_postgres_does_not_start_on_a_copy_that_a_move_has_marked(place, released):
+    made(place, released=released)
+    MoveMark(has_left=True).write(place)
+
+    done = run(*locking(place, "postgres"), "echo", "serves")
+
+    assert (done.returncode, done.stdout) == (78, "")
+    assert "copy from a move" in done.stderr
 
 
 def test_the_files_of_an_earlier_release_get_the_lock(place):
