@@ -199,7 +199,7 @@ lint: ## ruff, mypy, the import rules, the status page's JavaScript and CSS, the
 	@scripts/lint-workflows.sh
 	@$(SITE)
 
-bench: setup ## measure on this machine and write docs/benchmarks.md
+bench: setup ## measure on this machine and write bench/results.md
 	@$(PYTHON) -m bench
 
 sim: tools ## run seeded fault schedules in virtual time (SEEDS=1000 FROM=0), or replay one with its trace (SEED=17, or SCENE=kept,blank,old/none/kept)
