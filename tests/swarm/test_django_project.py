@@ -14,6 +14,7 @@ import pytest
 from rmqcluster.deploy.swarm.app_image import FOLLOWS_GIT_LABEL
 from rmqcluster.deploy.swarm.deploy.inside import postgres_tool
 from tests.support.common import wait_until
+from tests.support.locked_projects import copy_locked
 from tests.support.swarm import engine_suite
 from tests.support.swarm.images import PROJECT
 from tests.support.swarm.stack import WHOLE_SECONDS, Stack
@@ -100,7 +101,7 @@ def create_project(code: Path) -> None:
         subprocess.run([sys.executable, *arguments], cwd=code, check=True, timeout=300)
 
     shutil.copytree(PROJECT / "tests/examples/ledger", code)
-    shutil.copytree(LOCKED, code, dirs_exist_ok=True)
+    copy_locked(LOCKED, code)
     with closing(sqlite3.connect(code / "db.sqlite3")) as database:
         database.execute("create table customer (name)")
     download = ["-m", "pip", "download", "--quiet", "--no-deps", "--only-binary=:all:", "--dest=wheels"]

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from rmqcluster.base.atomic import write_file
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.hosts.project import HostsProject, destinations
 from rmqcluster.errors import ConfigurationError
 
@@ -18,7 +19,7 @@ def read(project: HostsProject) -> dict[str, str]:
     """Return the members' names by destination, or nothing if this cluster has no note. Raises ConfigurationError."""
     path = project.directory / FILE
     try:
-        hosts = json.loads(path.read_bytes()).get(project.cluster_id, {})
+        hosts = parse_json(path.read_bytes()).get(project.cluster_id, {})
         return {destination: name.partition(" ")[0] for name in hosts for destination in destinations(hosts[name])}
     except FileNotFoundError:
         return {}

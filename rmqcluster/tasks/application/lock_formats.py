@@ -25,7 +25,8 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.application.app_project import PYPROJECT, read_toml, table
 
 Toml = Mapping[str, Any]
-_PYPI = re.compile(r"https://(pypi\.org|pypi\.python\.org|files\.pythonhosted\.org)(/|$)")
+# A package from here is left to pip's own choice of index, so that the user's mirror applies.
+DEFAULT_INDEX_HOSTS = ("pypi.org", "pypi.python.org", "files.pythonhosted.org")
 _UV_DIRECTORIES = ("editable", "directory", "virtual")
 
 
@@ -263,7 +264,7 @@ def _url(url: str, subdirectory: str | None) -> str:
 
 def _unless_pypi(url: str) -> str:
     """Return the URL, or "" for PyPI, in whose place the installer may be set to use a mirror."""
-    return "" if _PYPI.match(url) else url
+    return "" if f"{url}/".startswith(tuple(f"https://{host}/" for host in DEFAULT_INDEX_HOSTS)) else url
 
 
 def _shown(text: object) -> str:

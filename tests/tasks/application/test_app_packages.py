@@ -10,6 +10,7 @@ import pytest
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.application import app_code, app_files, app_packages, app_project
+from tests.support.locked_projects import copy_locked
 
 LOCKED = Path(__file__).with_name("locked")
 TOOLS = ("uv", "poetry", "pylock")
@@ -43,7 +44,7 @@ def write(place, files):
 
 
 def copied(tool, tmp_path):
-    return shutil.copytree(LOCKED / tool, tmp_path / tool)
+    return copy_locked(LOCKED / tool, tmp_path / tool)
 
 
 def edit(file, old, new):
@@ -53,8 +54,8 @@ def edit(file, old, new):
 
 @pytest.mark.parametrize("tool", TOOLS)
 @pytest.mark.parametrize(("python", "sqlparse"), [("3.11", "sqlparse==0.4.4"), ("3.13", "sqlparse==0.6.1")])
-def test_workers_get_the_main_dependencies_for_their_python(tool, python, sqlparse):
-    installation = plan(LOCKED / tool, python)
+def test_workers_get_the_main_dependencies_for_their_python(tmp_path, tool, python, sqlparse):
+    installation = plan(copied(tool, tmp_path), python)
 
     assert named(installation) == ["./lib", "click==8.1.8", "itsdangerous==2.2.0", "six==1.17.0", sqlparse]
     assert installation.is_locked
@@ -77,7 +78,7 @@ def test_a_lock_that_is_out_of_date_is_refused(tmp_path, tool, new):
 @pytest.mark.parametrize("tool", TOOLS)
 def test_another_edit_does_not_outdate_a_lock(tmp_path, tool):
     edit(copied(tool, tmp_path) / "pyproject.toml", "[project]", '[project]\ndescription = "new"')
-    assert plan(tmp_path / tool) == plan(LOCKED / tool)
+    assert plan(tmp_path / tool) == plan(copied(tool, tmp_path / "unedited"))
 
 
 def test_uv_notices_a_change_in_a_local_package(tmp_path):
@@ -114,7 +115,7 @@ def test_requirements_that_disagree_with_the_lock_are_refused(tmp_path, line):
 
 def test_two_locks_are_refused_unless_one_is_an_export(tmp_path):
     source = write(copied("uv", tmp_path), {"pylock.toml": PYLOCK})
-    assert plan(source) == plan(LOCKED / "uv")
+    assert plan(source) == plan(copied("uv", tmp_path / "alone"))
     shutil.copy(LOCKED / "poetry/poetry.lock", source)
     with pytest.raises(ConfigurationError, match=r"has uv\.lock and poetry\.lock"):
         plan(source)

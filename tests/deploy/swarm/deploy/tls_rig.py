@@ -22,7 +22,7 @@ class Operator:
 
     def up(self, **variables):
         self.swarm.changes.clear()
-        code, out, err = self.run("up", "--yes", **variables)
+        code, out, err = self.run("up", "--yes", "--stack", ".", **variables)
         assert code == 0, err
         return out + err
 
