@@ -349,10 +349,12 @@ def as_base_types(value: Any) -> Any:
     if isinstance(value, list | tuple):
         items = [as_base_types(item) for item in value]
         return items if isinstance(value, list) else tuple(items)
-    for base, convert in ((str, str.__str__), (int, int.__int__), (float, float.__float__)):
-        if isinstance(value, base):
-            return convert(value)
-    return value
+    # `str(value)` would give an enum's name, so the base type's own method is called.
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int):
+        return int.__int__(value)
+    return float.__float__(value) if isinstance(value, float) else value
 
 
 def _is_plain_scalar(value: Any) -> bool:
