@@ -50,8 +50,9 @@ def settings(formed: Cluster, user: str, secret: str) -> dict[str, str]:
 def run(beginning: str, settings: dict[str, str]) -> str:
     """What the example prints. Fails the test when it fails."""
     one_url = {"AMQP_URL": settings["AMQP_URL"].partition(";")[0]}
+    notice_of_pika = "ignore:BlockingConnection is deprecated"  # Its successor is missing before pika 1.5.
     done = subprocess.run(
-        [sys.executable, "-c", example(beginning)],
+        [sys.executable, "-W", notice_of_pika, "-c", example(beginning)],
         env={**settings, **one_url},
         capture_output=True,
         text=True,

@@ -34,6 +34,7 @@ from rmqcluster.deploy.demo import (
     setups,
     tasks,
     tls,
+    upgrade,
     watch,
 )
 from rmqcluster.deploy.demo.layout import Owner
@@ -144,6 +145,8 @@ def checked(demo: DemoState, wanted: WantedDemo) -> RolloutPlan:
     Nothing is changed.
     """
     problems, warnings = _findings(demo, wanted)
+    if wanted.tasks and upgrade.lacks_accounts(demo) and any(member.is_up for member in demo.nodes):
+        problems.append(TOO_OLD)
     problems += filter(None, (_disk_refusal(demo, member, wanted) for member in demo.nodes if not member.is_up))
     return RolloutPlan(refusals=tuple(problems), warnings=tuple(warnings))
 

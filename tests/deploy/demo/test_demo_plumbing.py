@@ -209,7 +209,7 @@ def test_a_running_old_demo_keeps_its_accounts(old_demo: state.DemoState) -> Non
     assert "app1" not in str(_addresses(running))
     running = setups.pinned(running, layout.find_owner())
     with_tasks = WantedDemo(3, rabbitmq.of_demo(running), setups.wanted_files(running), tasks=True)
-    assert "rmqcluster --demo kill" in change.checked(running, with_tasks).refusals[-1]
+    assert "after a `down`" in change.checked(running, with_tasks).refusals[-1]
 
 
 def test_a_stopped_old_demo_gains_accounts_and_task_queues(old_demo: state.DemoState) -> None:
