@@ -8,8 +8,8 @@ import pytest
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import of_tables
 from rmqcluster.tasks.storage.database import migrate
-from tests.django.ledger_rig import Ledger
 from tests.support.application_rig import server, url_of  # noqa: F401
+from tests.support.ledger_rig import Ledger
 
 DEFINITIONS = """
 import json

@@ -6,10 +6,10 @@ import sys
 import pytest
 
 from rmqcluster.deploy.demo import state, tasks
-from tests.django.ledger_rig import PROJECT, ROOT, Ledger
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 from tests.support.frameworks_rig import INSTALL_SECONDS
+from tests.support.ledger_rig import PROJECT, ROOT, Ledger
 
 
 @pytest.mark.broker

@@ -10,7 +10,7 @@ from rmqcluster.deploy.swarm.facts import EngineUnavailable
 from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.images.image_facts import ImageFacts
 from rmqcluster.errors import OperationRefused
-from tests.deploy.swarm.engine.container_builder import SPEC, node_of, service_of, task_of
+from tests.support.builders.container_builder import SPEC, node_of, service_of, task_of
 from tests.support.engine_server import HERE, frame
 
 IMAGE = SPEC["ContainerSpec"]["Image"]

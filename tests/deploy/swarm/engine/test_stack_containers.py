@@ -15,7 +15,7 @@ from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.facts import EngineUnavailable, InUse, Missing
 from rmqcluster.errors import CommandFailed, ExitCode
-from tests.deploy.swarm.engine.container_builder import SPEC, node_of, service_of, task_of
+from tests.support.builders.container_builder import SPEC, node_of, service_of, task_of
 from tests.support.common import ENDLESS_SECONDS
 from tests.support.engine_server import EngineServer, frame
 

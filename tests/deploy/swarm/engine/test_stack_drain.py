@@ -13,8 +13,8 @@ from rmqcluster.deploy.swarm.deploy import drain
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import EngineUnavailable
 from rmqcluster.errors import CommandFailed
-from tests.deploy.swarm.engine.container_builder import node_of, service_of, task_of
 from tests.deploy.swarm.stack_fakes import node, task
+from tests.support.builders.container_builder import node_of, service_of, task_of
 
 OLD = task("old", wanted="shutdown", drain_seconds=3600.0, changed="2026-01-01T00:00:00.123456789Z")
 RUNNING = {"id": "0a1b", "name": "resize", "worker": "worker-small.manager1", "seconds": 75.0, "limit": 600.0}
