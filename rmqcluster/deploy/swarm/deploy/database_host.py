@@ -92,7 +92,7 @@ def start_there_first(host: Node) -> str:
     """Return the refusal of a placement that leaves out the host with the data, while the service does not run."""
     return (
         f"its data is on {host.name}, and moves only once it has run there. Set "
-        f"POSTGRES_PLACEMENT=node.hostname == {host.name} in .env, and type {UP}. "
+        f"POSTGRES_PLACEMENT=node.hostname == {host.name} in .env, and type:  {UP}  "
         "Then change that line, and type it again"
     )
 

@@ -317,7 +317,7 @@ class SwarmMoves:
         if self._has_external_volume(name) and state not in (0, host_job.NO_VOLUME):
             # Mounting it there could take it away from the running member.
             reason = f"its external volume may be shared, so it is not copied to {target.name}"
-            advice = f"Once the data is in the volume there, type {DOWN}, and then:  {database_host.ABANDON}"
+            advice = f"Once the data is in the volume there, type:  {DOWN}  and then:  {database_host.ABANDON}"
             return _refused(name, [f"{reason}. {advice}"]) if name == POSTGRES else _warned(name, reason)
         is_mounted = state != host_job.NO_VOLUME or data_of(service).has_volume_options
         ends = [replace(self._end(name, target), is_mounted=is_mounted)]
