@@ -4,25 +4,16 @@ The work is done inside the brokers, by the modules in `broker/erlang/backup/`. 
 the `Operator` to and from the backup's file, which may be on another host.
 """
 
-import io
-import json
-import os
-import struct
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from rmqcluster.base.retry import Retry
-from rmqcluster.base.strict_json import parse_json
-from rmqcluster.base.text import printable
-from rmqcluster.broker.erlang import called
-from rmqcluster.broker.erlang.modules import Modules
-from rmqcluster.broker.node.relay import Relay
-from rmqcluster.cluster.core.versions import series
-from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, OperationRefused
-from rmqcluster.operate.backup.batches import MESSAGE_SERIES, POSITION, Batch, read_batches
-from rmqcluster.operate.broker_choice import first_known, members_cookie
+from rmqcluster.errors import BrokerUnavailable, CommandFailed
+from rmqcluster.operate.backup import message_writing
+from rmqcluster.operate.backup.batches import Batch
+from rmqcluster.operate.backup.connection import Answer, Brokers
 from rmqcluster.operate.session import Session
 
 if TYPE_CHECKING:
@@ -32,8 +23,6 @@ RETRY_SECONDS = 45.0  # how long a queue may make no progress; an election takes
 PAUSE_SECONDS = 1.0
 # How often the quorum queues are read again for dead letters, which may have moved to a queue that was read before.
 CATCH_UPS = 2
-_LENGTH = struct.Struct(">I")
-Answer = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,74 +31,6 @@ class BackupMessagesRequest:
 
     verb: str  # a key of _VERBS
     argument: Any = field(default=None, repr=False)
-
-
-def require_series(version: str) -> None:
-    """Raise OperationRefused unless messages can be saved and restored on this version of RabbitMQ."""
-    if series(version) not in MESSAGE_SERIES:
-        known = " and ".join(f"{major}.{minor}" for major, minor in MESSAGE_SERIES)
-        raise OperationRefused(
-            f"refused, nothing was changed: this rmqcluster saves and restores messages only on RabbitMQ {known}, "
-            f"whose internals it knows, and this is {printable(version, 40)}"
-        )
-
-
-class _Brokers:
-    """Talks to one broker at a time, because each connection needs an Erlang VM. Methods raise BrokerUnavailable."""
-
-    def __init__(self, session: Session) -> None:
-        self._session = session
-        self._relay: Relay | None = None
-        modules = Modules("rmqcluster_backup", "backup/rmqcluster_*", "shared/rmqcluster_fifo")
-        self._expression = modules.run(called("rmqcluster_backup:serve", "Relay")) + "."
-
-    def close(self) -> None:
-        if self._relay is not None:
-            self._relay.close()
-        self._relay = None
-
-    def connect(self, node: str | None = None) -> None:
-        """Talk to this member from now on or, with None, to any that answers."""
-        if self._relay is not None and node in (None, self._relay.node):
-            return
-        if node is None:
-            first_known(self._session, lambda known, _: self.connect(known))
-            return
-        self.close()
-        cookie = members_cookie(self._session)
-        self._relay = Relay(self._session.settings, os.environ, cookie, node, self._expression)
-        require_series(self.receive()[0]["version"])
-
-    def send(self, request: Mapping[str, Any], records: bytes | memoryview = b"") -> None:
-        assert self._relay is not None, "connect first"
-        text = json.dumps(request).encode()
-        try:
-            self._relay.send(_LENGTH.pack(len(text)), text, records)
-        except BrokerUnavailable:
-            self.close()
-            raise
-
-    def receive(self) -> tuple[Answer, memoryview]:
-        """Return the next answer, and its records. Raises CommandFailed if the broker reports a problem."""
-        assert self._relay is not None, "connect first"
-        answer: Answer = {"working": True}
-        while "working" in answer:
-            try:
-                packet = self._relay.receive()
-            except BrokerUnavailable:
-                self.close()
-                raise
-            end = _LENGTH.size + _LENGTH.unpack_from(packet)[0]
-            answer = parse_json(bytes(packet[_LENGTH.size : end]))
-        if "refusal" in answer:
-            raise OperationRefused(f"refused, no backup was written: {printable(answer['refusal'])}. Try again later")
-        if "problem" in answer:
-            raise CommandFailed(printable(str(answer["problem"]), 300))
-        return answer, packet[end:]
-
-    def call(self, request: Mapping[str, Any], records: bytes | memoryview = b"") -> Answer:
-        self.send(request, records)
-        return self.receive()[0]
 
 
 @dataclass(slots=True)
@@ -137,7 +58,7 @@ class _Reading:
 class _Saver:
     """Reads queues, each from its leader, and writes their batches to the operator's file."""
 
-    def __init__(self, brokers: _Brokers, operator: "Operator") -> None:
+    def __init__(self, brokers: Brokers, operator: "Operator") -> None:
         self._brokers = brokers
         self._operator = operator
         self._messages = 0
@@ -223,54 +144,27 @@ class _Saver:
         self._operator.progress(self._messages)
 
 
-def _survey(brokers: _Brokers, _argument: None, _operator: "Operator") -> Answer:
+def _survey(brokers: Brokers, _argument: None, _operator: "Operator") -> Answer:
     """Return the queues with their counts, the members' disks, and the positions of unfinished restores."""
     brokers.connect()
     return brokers.call({"verb": "survey"})
 
 
-def _save(brokers: _Brokers, queues: Sequence[Sequence[Any]], operator: "Operator") -> Answer:
+def _save(brokers: Brokers, queues: Sequence[Sequence[Any]], operator: "Operator") -> Answer:
     """Save the queues, each given as its number, vhost, name, type and leader. Return what was saved of each."""
     readings = [_Reading(*queue) for queue in queues]
     _Saver(brokers, operator).save(readings)
     return {"saved": [[reading.number, reading.messages, reading.bytes, reading.failure] for reading in readings]}
 
 
-def _restore(brokers: _Brokers, argument: Mapping[str, Any], operator: "Operator") -> Answer:
-    """Write the operator's batches to the queues in "targets", which has a vhost and a name for each queue's number.
-
-    Each read gives one batch, after its position. "restore" is the restore's id, and "position" what the plan has found
-    for it: None unless it is unfinished. With "starts_over", the batches come from the first on all the same.
-    """
-    brokers.connect()
-    state = brokers.call({"verb": "begin"})
-    if not state["is_locked"] or state["positions"].get(argument["restore"]) != argument["position"]:
-        raise Busy("another restore is writing messages to this cluster. Wait for its end")
-    request = {"verb": "position", "restore": argument["restore"]}
-    brokers.call(request | {"position": 0 if argument["starts_over"] else argument["position"] or 0})
-    messages = 0
-    for part in map(io.BytesIO, iter(operator.read, b"")):
-        (position,) = POSITION.unpack(part.read(POSITION.size))
-        (batch,) = read_batches(part.read)
-        vhost, name = argument["targets"][str(batch.queue)]
-        try:
-            brokers.call(request | {"verb": "write", "vhost": vhost, "name": name, "position": position}, batch.records)
-        except CommandFailed as error:
-            raise CommandFailed(f"messages cannot be restored to {printable(f'{vhost} {name}')}: {error}") from error
-        messages += batch.messages
-        operator.progress(messages)
-    brokers.call(request | {"position": None})
-    return {"messages": messages}
-
-
-_VERBS: Mapping[str, Callable[[_Brokers, Any, "Operator"], Answer]] = {
+_VERBS: Mapping[str, Callable[[Brokers, Any, "Operator"], Answer]] = {
     "survey": _survey,
     "save": _save,
-    "restore": _restore,
+    "restore": message_writing.restore,
 }
 
 
 def answer(session: Session, request: BackupMessagesRequest, operator: "Operator") -> Answer:
     """Handle the request, and return its answer."""
-    with closing(_Brokers(session)) as brokers:
+    with closing(Brokers(session)) as brokers:
         return _VERBS[request.verb](brokers, request.argument, operator)

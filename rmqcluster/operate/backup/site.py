@@ -13,10 +13,10 @@ from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.demo import state, tasks
 from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
+from rmqcluster.operate.backup.connection import require_series
 from rmqcluster.operate.backup.contents import Inventory, QueueName, WaitingMessages, parse_contents
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.message_choice import BacklogSurvey
-from rmqcluster.operate.backup.message_requests import require_series
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.session import Session
 

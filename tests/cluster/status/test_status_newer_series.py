@@ -7,7 +7,7 @@ from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.status.text import status_text
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate import doctor_checks
-from rmqcluster.operate.backup.message_requests import require_series
+from rmqcluster.operate.backup.connection import require_series
 from tests.support.builders.status_builder import A, B, C, said, status, store
 
 KNOWN = f"{NEWEST[0]}.{NEWEST[1]}.9"

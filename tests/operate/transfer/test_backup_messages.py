@@ -11,6 +11,7 @@ import pytest
 
 from rmqcluster.broker.erlang import as_json, json_answer
 from rmqcluster.broker.http import api_path
+from rmqcluster.broker.node.relay import Relay
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup import archive, message_progress, message_requests
 from rmqcluster.operate.backup.message_progress import BatchOperator
@@ -306,7 +307,7 @@ def test_a_restore_waits_until_the_members_have_room(place, run, monkeypatch):
     back_up(run, place)
     limit = evaluate(place, "rabbit_disk_monitor:get_disk_free_limit()", "orders")
     set_limit = "rabbit_disk_monitor:set_disk_free_limit({})"
-    receive, waits = message_requests.Relay.receive, []
+    receive, waits = Relay.receive, []
 
     def receive_and_make_room(relay):
         packet = receive(relay)
@@ -317,7 +318,7 @@ def test_a_restore_waits_until_the_members_have_room(place, run, monkeypatch):
         return packet
 
     evaluate(place, set_limit.format("2 * rabbit_disk_monitor:get_disk_free()"), "orders")
-    monkeypatch.setattr(message_requests.Relay, "receive", receive_and_make_room)
+    monkeypatch.setattr(Relay, "receive", receive_and_make_room)
     try:
         run("restore", "b.zip", "--queue", "orders", "--into", "saved")
     finally:
