@@ -57,7 +57,7 @@ JOBS = {
         "rotate": Listing("lifecycle.changes", "Replace secrets while the cluster serves."),
         "convert": Listing("maintain.convert", "Turn classic queues into quorum queues, with their messages."),
         "backup": Listing("maintain.backup", "Write accounts, queues, tasks and messages to a file."),
-        "restore": Listing("maintain.backup", "Restore a backup into the running cluster."),
+        "restore": Listing("maintain.restore", "Restore a backup into the running cluster."),
         "drain": Listing(_OPERATIONS),
         "revive": Listing(_OPERATIONS),
         "finalize": Listing("maintain.finalize"),
