@@ -16,7 +16,14 @@ from typing import Any, get_overloads
 import click
 
 from rmqcluster.base.config import table as settings_table
-from rmqcluster.base.config.table import CLIENT_SETTINGS, COMMAND_SETTINGS, SETTINGS, TASK_SETTINGS, Setting
+from rmqcluster.base.config.table import (
+    BACKUP_SETTINGS,
+    CLIENT_SETTINGS,
+    COMMAND_SETTINGS,
+    SETTINGS,
+    TASK_SETTINGS,
+    Setting,
+)
 from rmqcluster.cli.jobs import JOBS
 from rmqcluster.cli.main import cli
 from rmqcluster.cluster.core.operations import OperationKind
@@ -61,8 +68,7 @@ def settings(table: Iterable[Setting[Any]] = SETTINGS) -> str:
 
 def stack_settings() -> str:
     """List the variables that only `.env.example` explains, each group with its comment."""
-    names = [setting.name for setting in (*SETTINGS, *COMMAND_SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS)]
-    explained = re.compile(f"({'|'.join(names)})(_FILE)?=".replace("<n>", r"\d+"))
+    explained = re.compile(f"({'|'.join(settings_table.ROWS)})(_FILE)?=".replace("<n>", r"\d+"))
     items = []
     for comment, lines in COMMENTED_VARIABLES.findall((TOP / ".env.example").read_text()):
         assignments = [line.removeprefix("#") for line in lines.splitlines()]
@@ -285,6 +291,7 @@ BLOCKS = {
         "settings": lambda: settings([*SETTINGS, *COMMAND_SETTINGS]),
         "applications": lambda: settings(setting for setting in CLIENT_SETTINGS if setting not in SETTINGS),
         "tasks": lambda: settings(TASK_SETTINGS),
+        "backups": lambda: settings(BACKUP_SETTINGS),
         "stack": stack_settings,
         "acl": acl,
         "keys": keys,

@@ -7,6 +7,7 @@ The string below a row becomes its description in `docs/settings.md`. `scripts/t
 source, so it must directly follow the assignment. A test checks `.env.example` against the rows.
 """
 
+from pathlib import Path
 from typing import Any
 
 from rmqcluster.base.config import parse, receivers
@@ -19,10 +20,12 @@ from rmqcluster.base.config.settings import Setting as Setting
 MEMBERS = ("broker",)
 SCHEDULERS = ("scheduler",)
 WORKERS = ("worker",)
+BACKUP_SERVICES = ("backup",)
 
 SETTINGS: list[Setting[Any]] = []  # for members, and for commands that talk to them
 CLIENT_SETTINGS: list[Setting[Any]] = []  # for the client library
 TASK_SETTINGS: list[Setting[Any]] = []  # for schedulers, workers and the task client
+BACKUP_SETTINGS: list[Setting[Any]] = []  # for the backup service, and commands that read its points; never members
 COMMAND_SETTINGS: list[Setting[Any]] = []  # for a single command
 
 # A section's `record` is the dataclass that `load` fills with the values of its rows.
@@ -33,11 +36,13 @@ _redis = Section(SETTINGS, record=RedisSettings)
 _tls = Section(SETTINGS, record=TlsSettings)
 _paths = Section(SETTINGS, record=Paths, member_only=True)
 _by_hand = Section(SETTINGS, member_only=True)  # These fill no record by themselves: `load.py` has a function for each.
-# The rows of these two are read by the code that uses them.
+# The rows of these three are read by the code that uses them.
 _client = Section(CLIENT_SETTINGS)
 _task = Section(TASK_SETTINGS)
+_backup = Section(BACKUP_SETTINGS, services=BACKUP_SERVICES)
 
 _visible = parse.pattern(r"[\x21-\x7e]{1,255}", "up to 255 visible ASCII characters, no spaces")
+_web_address = parse.pattern(r"https?://[!-?A-~]{1,255}", "an http:// or https:// URL without @")
 
 REDIS_HOST = _redis.shown("REDIS_HOST", "redis", parse.host)
 """host name or address of Redis"""
@@ -194,9 +199,7 @@ SETUP = _node.shown("RMQCLUSTER_SETUP", None, parse.choice("compose", "stack"), 
 """compose or stack: the kind of file that runs this container without `up`; by default, advice covers both"""
 MEMBERS_PER_HOST = _node.shown("RMQCLUSTER_MEMBERS_PER_HOST", "1", parse.whole_number(1, 100))
 """how many members share this machine's memory; each applies its watermark to an equal part"""
-CONSOLE_URL = _node.shown(
-    "RMQCLUSTER_CONSOLE_URL", None, parse.pattern(r"https?://[!-?A-~]{1,255}", "an http:// or https:// URL without @")
-)
+CONSOLE_URL = _node.shown("RMQCLUSTER_CONSOLE_URL", None, _web_address)
 """where browsers reach the management UI; the status page then links to it, and not to each member's own ports"""
 RABBITMQ_DIR = _node.shown("RMQCLUSTER_RABBITMQ_DIR", None, parse.absolute_path)
 """the RabbitMQ to run: its installation directory, or a conda environment; default: the one on PATH, else Debian's"""
@@ -297,11 +300,35 @@ POSTGRES_APP_USER = _task.masked("POSTGRES_APP_USER", "app", str)
 POSTGRES_APP_PASSWORD = _task.secret("POSTGRES_APP_PASSWORD", None, parse.password)
 """the password of POSTGRES_APP_USER; a scheduler that has this setting creates the role"""
 
+BACKUP = _backup.shown("BACKUP", None, parse.boolean, services=())
+"""whether the backup service runs; 1 in a new .env. If not set, it runs only with BACKUP_TO"""
+BACKUP_TO = _backup.shown("BACKUP_TO", None, str)
+"""where restore points go: s3://bucket/prefix, sftp://user@host:port/path or a directory; by default a local volume"""
+BACKUP_EVERY = _backup.shown("BACKUP_EVERY_SECONDS", "60", parse.seconds(10, 86400))
+"""time between two restore points"""
+BACKUP_LOCAL_LIMIT = _backup.shown("BACKUP_LOCAL_LIMIT", "2G", parse.size)
+"""the most that points may take on each host's local volume"""
+BACKUP_S3_ENDPOINT = _backup.shown("BACKUP_S3_ENDPOINT", None, _web_address)
+"""the S3 server, if it is not Amazon's"""
+BACKUP_S3_REGION = _backup.shown("BACKUP_S3_REGION", None, _visible)
+"""the bucket's region"""
+BACKUP_S3_KEY_ID = _backup.secret("BACKUP_S3_KEY_ID", None, _visible)
+"""the access key's ID"""
+BACKUP_S3_SECRET = _backup.secret("BACKUP_S3_SECRET", None, parse.password)
+"""the access key's secret"""
+BACKUP_SSH_KEY_FILE = _backup.shown("BACKUP_SSH_KEY_FILE", None, Path, services=())
+"""the private key for sftp, without a passphrase"""
+BACKUP_SSH_HOST_KEY = _backup.shown("BACKUP_SSH_HOST_KEY", None, str)
+"""the sftp server's public key, as ssh-keyscan prints it"""
+
 SOURCE_PASSWORD = Section(COMMAND_SETTINGS).secret("RMQCLUSTER_SOURCE_PASSWORD", None, parse.password)
 """for `migrate`: the password of the source's administrator. It is not read from `.env`"""
 
 # All rows by name, and the names of all variables, which include the `_FILE` form of each secret.
-ROWS = {setting.name: setting for setting in (*SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS, *COMMAND_SETTINGS)}
+ROWS = {
+    setting.name: setting
+    for setting in (*SETTINGS, *CLIENT_SETTINGS, *TASK_SETTINGS, *BACKUP_SETTINGS, *COMMAND_SETTINGS)
+}
 KNOWN_NAMES = frozenset(name for setting in ROWS.values() for name in setting.names)
 
 

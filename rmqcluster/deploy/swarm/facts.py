@@ -21,6 +21,7 @@ POSTGRES_ROLE = "postgres"
 SCHEDULER_ROLE = "scheduler"
 WORKER_ROLE = "worker"
 PROXY_ROLE = "proxy"
+BACKUP_ROLE = "backup"
 PROXY = "rabbitmq-proxy"  # the name of the proxy's service
 ON_NODE = "node.id == "  # begins the constraint that ties a service to one host
 STREAM_PORT = 5552

@@ -13,7 +13,7 @@ import pytest
 
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.deploy.swarm.facts import BROKER_ROLE, SCHEDULER_ROLE, WORKER_ROLE
+from rmqcluster.deploy.swarm.facts import BACKUP_ROLE, BROKER_ROLE, SCHEDULER_ROLE, WORKER_ROLE
 
 TOP = Path(__file__).parents[3]
 EXAMPLE = (TOP / ".env.example").read_text()
@@ -128,4 +128,5 @@ def test_no_two_rows_fill_one_field():
 
 
 def test_rows_name_roles_of_the_stack():
-    assert {role for row in table.ROWS.values() for role in row.services} == {BROKER_ROLE, SCHEDULER_ROLE, WORKER_ROLE}
+    roles = {role for row in table.ROWS.values() for role in row.services}
+    assert roles == {BROKER_ROLE, SCHEDULER_ROLE, WORKER_ROLE, BACKUP_ROLE}
