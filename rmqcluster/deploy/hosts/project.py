@@ -29,7 +29,9 @@ REDIS_ON = "REDIS_ON"
 TLS = "TLS"
 TLS_NAMES = "TLS_NAMES"
 FILE_BYTES_MAX = 64 * files.MIB
-_FOR_UP = (HOSTS_VARIABLE, CLUSTER_ID, REDIS_ON, TLS, TLS_NAMES, *provided.VARIABLES)  # members do not get these
+_OF_BACKUPS = tuple(name for setting in table.BACKUP_SETTINGS for name in setting.names)
+# Members do not get these.
+_FOR_UP = (HOSTS_VARIABLE, CLUSTER_ID, REDIS_ON, TLS, TLS_NAMES, *provided.VARIABLES, *_OF_BACKUPS)
 _DESTINATION = re.compile(r"(?:\w[\w.-]{0,63}@)?\w[\w.:-]{0,252}", re.ASCII)
 _MEMBER = re.compile(r"\w[\w.-]{0,252}", re.ASCII)
 _NOT_ON_HOSTS = {
