@@ -1,0 +1,88 @@
+"""The record in which the backup service tells the cluster about its restore points. Pure.
+
+The brokers keep it as JSON text in a global parameter, so it survives the loss of Redis, of a member and of the service
+itself. The lease holder reads it at each inspection, and announces it. Times are Unix seconds.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum, auto
+
+POINTS_PARAMETER = "rmqcluster_points"
+# Whoever removes the service imports these definitions afterwards. Otherwise `status` would report it as dead.
+SERVICE_REMOVED = {"global_parameters": [{"name": POINTS_PARAMETER, "value": ""}]}
+RENEW_SECONDS = 20.0  # how often the working instance of the service writes the record, even without news
+
+
+class GapKind(StrEnum):
+    """What a point can lack. The values are stored and announced, so they must not change."""
+
+    CLASSIC = auto()  # the messages of durable classic queues, which can never be read
+    SERIES = auto()  # all messages, since the internals of this RabbitMQ are unknown
+    UNREADABLE = auto()  # the messages of queues that have failed to answer
+    CONVERSION = auto()  # queues that are being converted
+    DEFINITIONS = auto()  # rows to which other definitions refer
+    TASKS = auto()  # the task database
+    DIRECTORY = auto()  # the cluster's directory
+
+
+# These follow from how the cluster is set up. A point that has no others is as complete as a point can be.
+LASTING_GAPS = frozenset({GapKind.CLASSIC, GapKind.SERIES})
+
+
+class ObstacleKind(StrEnum):
+    """Why no point is made. The values are stored and announced, so they must not change."""
+
+    BLANK = auto()  # the cluster is not provisioned yet
+    FOREIGN = auto()  # the destination has the points of another cluster
+    RESTORING = auto()  # a restore has not ended
+    DESTINATION = auto()  # it is away, full or damaged
+    BROKERS = auto()  # they cannot be read
+    FAULT = auto()  # a fault in the service itself
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """Something that a point lacks."""
+
+    kind: str  # a `GapKind`, or one of a later release
+    detail: str = ""  # the names of the queues, or the reason
+    queues: int = 0
+    messages: int = 0  # as far as they were counted
+
+    @property
+    def is_lasting(self) -> bool:
+        return self.kind in LASTING_GAPS
+
+
+@dataclass(frozen=True, slots=True)
+class LastPoint:
+    """The newest point that has arrived at its destination."""
+
+    number: int
+    at: float
+    place: str  # the destination's address without a login, or the name of the host whose local volume has it
+    is_local: bool
+    gaps: tuple[Gap, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """Why the last attempt to make a point has failed, or was not made."""
+
+    kind: str  # an `ObstacleKind`, or one of a later release
+    detail: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class PointsRecord:
+    """What the working instance of the backup service has last said."""
+
+    host: str  # where that instance runs
+    instance: str  # differs for each start of a process
+    every_seconds: float
+    renewed_at: float
+    since: float  # when the service first worked on this cluster
+    last: LastPoint | None = None
+    complete_at: float | None = None  # the time of the newest point that has only lasting gaps
+    obstacle: Obstacle | None = None
+    is_cramped: bool = False  # the bound of the local volume has removed points before their time
