@@ -1,0 +1,36 @@
+"""What a restore reads: a backup file (`archive.Archive`) or a restore point (`points.point.Point`)."""
+
+from collections.abc import Iterator
+from typing import Protocol
+
+from rmqcluster.operate.backup.archive import Manifest
+from rmqcluster.operate.backup.batches import Batch, SavedQueue
+from rmqcluster.operate.backup.contents import Inventory
+
+
+class Backup(Protocol):
+    @property
+    def manifest(self) -> Manifest: ...
+
+    @property
+    def contents(self) -> Inventory: ...
+
+    @property
+    def saved_queues(self) -> tuple[SavedQueue, ...] | None:
+        """The index of its messages, or None if it was taken without them."""
+
+    @property
+    def checksum(self) -> str:
+        """Tells it from every other backup, so that an interrupted restore continues only from the same one."""
+
+    def batches(self) -> Iterator[Batch]:
+        """Yield the batches of messages, always in the same order. Raises CommandFailed if one cannot be read."""
+
+    def count_messages(self, skipped: int = 0) -> list[int]:
+        """Check every batch, and return each saved queue's number of messages after the first `skipped` batches.
+
+        Raises UnusableBackup.
+        """
+
+    def dump(self) -> Iterator[bytes]:
+        """Yield the SQL dump of the task database in chunks. Raises CommandFailed if it cannot be read."""

@@ -1,0 +1,1 @@
+"""Restore points, and the encrypted repository that keeps them. `repository.py` is the entry point."""
