@@ -18,8 +18,11 @@ from rmqcluster.cli.named_cluster import running_command
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cli.validate import CheckResult
+from rmqcluster.deploy.backups.destination import Destination
+from rmqcluster.deploy.backups.keys import Keys, find_keys
 from rmqcluster.errors import RmqclusterError, WrongArgument
 from rmqcluster.operate.backup.database import TaskDatabase
+from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.base import ClusterTarget
 
 Target = TypeVar("Target", bound=ClusterTarget)
@@ -57,6 +60,31 @@ class ClusterDeployment(ABC, Generic[Target]):
     def task_database(self) -> TaskDatabase | str:
         """Return the task database for a backup or restore, or the reason why there is none."""
         return f"{self.target.name} has no task database"
+
+    def key_directory(self) -> Path | None:
+        """Return the directory in which the key of the cluster's backups belongs, or None if this host has none."""
+        return None
+
+    def backup_keys(self) -> Keys | None:
+        """Return the keys of the cluster's backups, or None if this host has none. Raises ConfigurationError."""
+        directory = self.key_directory()
+        return None if directory is None else find_keys(directory)
+
+    def sealed_directory(self, keys: Keys) -> bytes | None:
+        """Return the cluster's directory as it is now, sealed with these keys, or None if it has no such directory."""
+        return None
+
+    def backup_destination(self) -> Destination | None:
+        """Return the destination in BACKUP_TO, if there is one that this host can open. Raises ConfigurationError."""
+        return None
+
+    def point_storages(self) -> list[ReadableStorage]:
+        """Return the storages on the cluster's own hosts that may have restore points, such as local volumes.
+
+        Include those of hosts that are away: a storage that fails when it is read is named in a warning. The caller
+        closes them.
+        """
+        return []
 
     def keep_from_git(self, backup: Path) -> list[str]:
         """Make the `.gitignore` of the cluster's directory cover a backup, and return the lines that report it."""
