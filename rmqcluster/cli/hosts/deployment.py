@@ -45,6 +45,9 @@ class SshHosts(ClusterDeployment[SshTarget]):
     def task_database(self) -> str:
         return "`up` runs no task database on hosts"
 
+    def key_directory(self) -> Path:
+        return self.target.directory
+
     def keep_from_git(self, backup: Path) -> list[str]:
         return list(gitignore.protect(self.target.directory, {}, [backup]))
 

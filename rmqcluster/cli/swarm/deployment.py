@@ -62,6 +62,9 @@ class Stack(ClusterDeployment[StackTarget]):
     def task_database(self) -> TaskDatabase | str:
         return site.stack_database(self.target.inside)
 
+    def key_directory(self) -> Path | None:
+        return self.target.directory if self.target.has_directory else None
+
     def keep_from_git(self, backup: Path) -> list[str]:
         if self.target.has_directory and (self.target.directory / wanted.COMPOSE).exists():
             return list(gitignore.protect(self.target.directory, os.environ, [backup]))
