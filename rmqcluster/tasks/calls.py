@@ -18,6 +18,7 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.outcomes import SCRIPTS, importable_name
 from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, WithOptions, payload_of
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION, Submission
+from rmqcluster.tasks.transactions import open_transactions
 
 F = TypeVar("F", bound=Callable[..., Any])
 # The later options were added after programs could already have arguments with those names. So where a
@@ -241,12 +242,18 @@ def _call(name: str, by: str, options: Mapping[str, Any], **function_fields: Any
         raise ConfigurationError(f"on_commit= takes True or False, not {type(on_commit).__name__}")
     if on_commit and connection is not None:
         raise ConfigurationError("with connection=, a task already waits for that commit; leave out on_commit=")
-    if on_commit and any(options.get(key) is not None for key in KEYS):
+    has_key = any(options.get(key) is not None for key in KEYS)
+    if on_commit and has_key:
         raise ConfigurationError(
             "on_commit= returns the task's id at once, but with a key that is known only at the submission; "
             "write transaction.on_commit(lambda: tasks.submit(…))"
         )
-    if connection is not None or any(options.get(key) is not None for key in KEYS):
+    if has_key and connection is None and open_transactions(on_commit):
+        raise ConfigurationError(
+            "a task with a key cannot wait for the open transaction, and would run even after a rollback; "
+            "write transaction.on_commit(lambda: tasks.submit(…)), or add on_commit=False"
+        )
+    if connection is not None or has_key:
         on_commit = False
     submission = Submission(name, by, **submission_options, **function_fields)
     _warn_of_times(options)

@@ -109,9 +109,9 @@ class Tasks:
           A naive time is refused unless this machine and PostgreSQL have the same zone.
         - `connection`, a psycopg connection to the task database, makes the submission part of that connection's
           transaction, which you commit.
-        - `on_commit` concerns Django's `atomic`. Inside it, a task without a key or `connection` is submitted by the
-          commit and dropped by a rollback, unless you ask about it before. With True such asking is refused, and with
-          False the task is submitted at once. True cannot be combined with a key or with `connection`.
+        - `on_commit` concerns Django's `atomic`. Inside it, a task without `connection` is submitted by the commit and
+          dropped by a rollback, unless you ask about it before. With True such asking is refused. With False the task
+          is submitted at once, and only then may it have a key there. True cannot be combined with `connection`.
 
         Raises WrongArgument if the definition has not been applied or runs another function, TypeError if the arguments
         do not fit, and ConfigurationError for an invalid option or a payload that is too large.

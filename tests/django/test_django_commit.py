@@ -271,7 +271,10 @@ def unmigrated(monkeypatch):
 def test_the_client_waits_for_the_commit_by_default(stored, database, unmigrated):
     with Tasks(database.url) as tasks, transaction.atomic():
         at_once = [tasks.submit(add, 1, on_commit=False), *tasks.map(add, [1], on_commit=False)]
-        at_once.append(tasks.submit(add, 1, key="a"))
+        at_once.append(tasks.submit(add, 1, key="a", on_commit=False))
+        for key in "key", "unique_key":
+            with pytest.raises(ConfigurationError, match="would run even after a rollback"):
+                tasks.submit(add, 1, **{key: "b"})
         awaited, held, many = tasks.submit(add, 2), tasks.submit(add, 2, on_commit=True), tasks.map(add, [3, 4])
         assert stored() == at_once
         with pytest.raises(StillRunning):
