@@ -11,6 +11,7 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from functools import wraps
 from itertools import count
 from pathlib import Path
@@ -19,6 +20,7 @@ from typing import Any
 import click
 
 from rmqcluster.base.amounts import quantity
+from rmqcluster.base.moments import in_both_zones, parse_moment
 from rmqcluster.base.text import listed, printable
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.session import json_option, target_options
@@ -46,6 +48,31 @@ FORCE = click.option(
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
+def _unix_time(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
+    """Parse a time for click, here rather than beside the brokers, whose zone may differ from the operator's."""
+    return None if text is None else int(parse_moment(text, datetime.now(UTC)).timestamp())
+
+
+PERIOD = (
+    click.option(
+        "--since", metavar="TIME", callback=_unix_time, help="Begin a stream at this time, such as 14:04 or 30m (ago)."
+    ),
+    click.option("--until", metavar="TIME", callback=_unix_time, help="End a stream before this time."),
+)
+
+
+def _export_request(options: dict[str, Any]) -> MessageRequest:
+    """Build the request of `peek` or `export`, and say how its times were understood."""
+    request = MessageRequest("export", **options)
+    ends = (("from", request.since), ("before", request.until))
+    words = [f"{end} {in_both_zones(datetime.fromtimestamp(at, UTC))}" for end, at in ends if at is not None]
+    if request.since is not None and request.until is not None and request.since >= request.until:
+        raise click.UsageError(f"no time is {' on and '.join(words)}; --since has to be the earlier one")
+    if words:
+        _note(f"reading the entries {', '.join(words)}")
+    return request
+
+
 def peek(ask: Ask, as_json: bool, **options: Any) -> int:
     """Show the first messages of QUEUE. They stay there, in their order."""
     numbers = count(1)
@@ -53,7 +80,7 @@ def peek(ask: Ask, as_json: bool, **options: Any) -> int:
     def show(message: dict[str, Any]) -> None:
         echo_json(message, indent=None) if as_json else click.echo(message_text(next(numbers), message))
 
-    result = files.peek(ask, MessageRequest("export", **options), show, _note)
+    result = files.peek(ask, _export_request(options), show, _note)
     if not result["messages"]:
         warn(f"no message waits in {printable(result['queue'])}")
     return int(ExitCode.OK)
@@ -86,7 +113,7 @@ def move(ask: Ask, as_json: bool, **options: Any) -> int:
 def export(ask: Ask, as_json: bool, file: Path, **options: Any) -> int:
     """Copy the messages of QUEUE to a new FILE, as JSON Lines."""
     with _progress(ends_batches=False) as report:
-        result = files.export(ask, MessageRequest("export", **options), file, report, _note)
+        result = files.export(ask, _export_request(options), file, report, _note)
     verb = "moved" if options["remove"] else "copied"
     return echo_result(as_json, result, f"{verb} {_counted(result)} of {printable(result['queue'])} to {file}")
 
@@ -146,6 +173,8 @@ def message_text(number: int, message: dict[str, Any]) -> str:
     headers = properties.pop("headers", [])
     body = _raw(message["body"])
     lines = [f"message {number}: {len(body):,} bytes"]
+    if "time" in message:
+        lines.append(f"  time: {in_both_zones(datetime.fromisoformat(message['time']))}")
     lines += [f"  {name}: {_shown(message[name])}" for name in ("exchange", "routing_key")]
     lines += [f"  {name}: {_shown(value)}" for name, value in properties.items()]
     lines += [f"  header {_shown(name)} ({kind}): {_shown(_plain(kind, value))}" for name, kind, value in headers]
@@ -178,7 +207,7 @@ def _counted(result: dict[str, Any]) -> str:
 
 
 PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
-    peek: (QUEUE, VHOST, click.option("--limit", type=click.IntRange(1), default=PEEKED, show_default=True)),
+    peek: (QUEUE, VHOST, click.option("--limit", type=click.IntRange(1), default=PEEKED, show_default=True), *PERIOD),
     move: (
         *(QUEUE, click.argument("target", required=False, shell_complete=queue_names), VHOST),
         click.option(
@@ -197,7 +226,7 @@ PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
         *(LIMIT, FORCE),
     ),
     export: (
-        *(QUEUE, FILE, VHOST, LIMIT),
+        *(QUEUE, FILE, VHOST, LIMIT, *PERIOD),
         click.option(
             "--remove", is_flag=True, help="Remove the messages from the queue once they have been written to disk."
         ),

@@ -18,12 +18,20 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
-from rmqcluster.errors import BrokerUnavailable, OperationRefused, RmqclusterError, WrongArgument
+from rmqcluster.errors import (
+    BrokerUnavailable,
+    CommandFailed,
+    ConfigurationError,
+    OperationRefused,
+    RmqclusterError,
+    WrongArgument,
+)
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
-from rmqcluster.operate.messages import broker_mover
+from rmqcluster.operate.messages import broker_mover, stream_times
 from rmqcluster.operate.messages.notes import Notes
 from rmqcluster.operate.messages.room import MemberRooms
+from rmqcluster.operate.messages.stream_times import Period
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer import export_format
 from rmqcluster.operate.transfer.content import RawMessage, split_properties
@@ -62,6 +70,8 @@ class MessageRequest:
     skip: int = 0  # how many of the file's messages an import leaves out
     size: tuple[int, int] = (0, 0)  # the number of messages to import, and the bytes of their bodies
     return_exchange: bool = False  # move through a return exchange, even if the original's name could be kept
+    since: int | None = None  # the Unix time from which on a stream's entries are exported
+    until: int | None = None  # the Unix time before which they are exported
 
 
 class Operator(Protocol):
@@ -163,7 +173,7 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
         if request.verb == "import":
             moved = _import(mover, queues, queue, request, operator)
         elif request.verb == "export":
-            moved = _export(mover, queues, queue, request, operator, notes)
+            moved = _export(mover, queues, queue, request, operator, notes, _period(session, queue, request, notes))
         elif request.back:
             moved = _send_back(mover, queues, queue, request, operator, notes)
         else:
@@ -193,6 +203,8 @@ def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> No
     consumes = request.verb == "move" or request.remove
     if consumes and queue["type"] == "stream":
         raise OperationRefused(f"{name} is a stream, and keeps its messages; export and import them", code="stream")
+    if (request.since, request.until) != (None, None) and queue["type"] != "stream":
+        raise OperationRefused(f"{name} is no stream, and keeps no times; leave out --since and --until", code="stream")
     if limits.deliveries >= UNREACHED_LIMIT or (consumes and request.force):
         return
     risk = "an interruption would count as one" if consumes else "looking at it counts as one"
@@ -323,13 +335,28 @@ def _import(mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, 
         raise
 
 
+def _period(session: Session, queue: Row, request: MessageRequest, notes: Notes) -> Period:
+    """Return what an export is to read. Only if no time is asked for may it do without a stream's times."""
+    if queue["type"] != "stream":
+        return Period()
+    try:
+        times = stream_times.connect(session, queue.get("leader") or queue["node"], queue["vhost"], queue["name"])
+        return times.between(request.since, request.until)
+    except (CommandFailed, ConfigurationError) as error:
+        problem = f"the times of the entries of {printable(queue['name'])} cannot be read: {error}"
+        if (request.since, request.until) != (None, None):
+            raise CommandFailed(problem) from error
+        notes.add(problem)
+        return Period()
+
+
 def _export(
-    mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator, notes: Notes
+    mover: Mover, queues: _Queues, queue: Row, request: MessageRequest, operator: Operator, notes: Notes, period: Period
 ) -> MovedMessages:
     """Write the queue's messages to the file, and remove them from the queue if the request says so."""
 
     def write(message: RawMessage) -> None:
-        operator.write(export_format.message_line(message))
+        operator.write(export_format.message_line(message, period.time_of(message)))
 
     name = queue["name"]
     auto_delete = queue["auto_delete"]
@@ -344,6 +371,7 @@ def _export(
         "is_stream": is_stream,
         "auto_delete": auto_delete,
         "mean_bytes": 0 if mean_bytes == math.inf else int(mean_bytes),
+        "offsets": period.offsets,
     }
     has_consumers = not is_stream and mover.consumers(name) > 0
     try:

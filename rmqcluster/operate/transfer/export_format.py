@@ -11,6 +11,7 @@ import math
 import struct
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from datetime import datetime
 from itertools import count
 from typing import Any
 
@@ -40,7 +41,7 @@ SHORT_MAX = 255  # the bytes of an AMQP short string
 EXPIRATION_MAX = 315_360_000_000  # ten years, in milliseconds
 _TAGS = {name: tag for tag, (name, _) in FIELD_TYPES.items()}
 _NO_MEMORY = "there is not enough memory here to read it; a line takes about five times its length"
-_KEYS = {"exchange", "routing_key", "properties", "body"}
+_KEYS = {"exchange", "routing_key", "properties", "body", "time"}
 
 
 def first_line(vhost: str, queue: str) -> bytes:
@@ -48,14 +49,18 @@ def first_line(vhost: str, queue: str) -> bytes:
     return _line({"format": FORMAT, "version": VERSION, "vhost": vhost, "queue": queue})
 
 
-def message_line(message: RawMessage) -> bytes:
-    """Return the line for one message. Raises OperationRefused if it could not be imported again."""
+def message_line(message: RawMessage, time: datetime | None = None) -> bytes:
+    """Return the line for one message. Raises OperationRefused if it could not be imported again.
+
+    `time` is when a stream has received it, which an import ignores.
+    """
     if len(message.properties) > PROPERTIES_BYTES_MAX:
         raise OperationRefused(f"a message has over {PROPERTIES_BYTES_MAX} bytes of properties, and cannot be exported")
     properties = {name: _property_to_json(name, raw) for name, raw in split_properties(message.properties).items()}
     body = _text(message.body) if len(message.body) <= TEXT_BYTES_MAX else _base64(message.body)
     route = {"exchange": _text(message.exchange), "routing_key": _text(message.routing_key)}
-    return _line({**route, "properties": properties, "body": body})
+    received = {"time": time.isoformat()} if time else {}
+    return _line({**received, **route, "properties": properties, "body": body})
 
 
 def read_export(read_line: Callable[[int], bytes], name: str) -> Iterator[RawMessage]:

@@ -19,7 +19,7 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
 from rmqcluster.operate.transfer.content import RawMessage, text_headers, without_headers
 from rmqcluster.operate.transfer.link import RawLink, TransferFailed
-from rmqcluster.operate.transfer.reading import BATCH, BATCH_BYTES, QueueReader, as_published
+from rmqcluster.operate.transfer.reading import ALL_OFFSETS, BATCH, BATCH_BYTES, QueueReader, as_published
 from rmqcluster.operate.transfer.room import RoomWatch
 from rmqcluster.operate.transfer.writing import ExchangeCheck, QueueWriter
 
@@ -170,14 +170,15 @@ class Mover:
         is_stream: bool = False,
         auto_delete: bool = False,
         mean_bytes: int = 0,
+        offsets: range = ALL_OFFSETS,
     ) -> Generator[RawMessage, None, None]:
         """Yield the first messages of a queue without removing them.
 
         Unless it is a stream, the queue's consumers do not get those messages until the generator is closed.
-        `mean_bytes` is the expected size of a body, if that is known.
+        `mean_bytes` is the expected size of a body, if that is known. `offsets` chooses among a stream's messages.
         """
         with closing(QueueReader(self._source, queue, auto_delete=auto_delete)) as reader:
-            yield from reader.stream(limit) if is_stream else reader.browse(limit, mean_bytes, self._room)
+            yield from reader.stream(limit, offsets) if is_stream else reader.browse(limit, mean_bytes, self._room)
 
     def take(
         self,

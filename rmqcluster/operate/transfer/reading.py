@@ -30,6 +30,7 @@ BATCH_BYTES = 16 * 1024 * 1024
 # The most messages and bytes for one subscription that acknowledges nothing.
 PREFETCH_MAX = 65535
 HELD_BYTES = 64 * 1024 * 1024
+ALL_OFFSETS = range(2**63 - 1)
 GLANCE = 10  # This many messages may be browsed however little memory the brokers have left.
 GROWTH = 30  # A step of browsing takes at most this many times the messages of all earlier steps.
 QUIET_SECONDS = 1.0  # After this long without a delivery, check whether any message is left.
@@ -203,16 +204,16 @@ class QueueReader:
             lambda: self.count() >= expected
         )
 
-    def stream(self, limit: int | None) -> Generator[RawMessage, None, None]:
-        """Yield the messages of a stream, from its start to what is its end now.
+    def stream(self, limit: int | None, offsets: range = ALL_OFFSETS) -> Generator[RawMessage, None, None]:
+        """Yield the messages of a stream that have these offsets, up to what is its end now.
 
         A second consumer waits at the offset `next`. If it gets a message, that is the first one too new to yield.
         """
         link = self._link
-        end_offset = math.inf
+        end_offset = offsets.stop
         count = 0
         self._channels.append(end_channel := link.open_channel())
-        for channel, prefetch, offset in ((end_channel, 1, "next"), (self._channel, BATCH, "first")):
+        for channel, prefetch, offset in ((end_channel, 1, "next"), (self._channel, BATCH, offsets.start or "first")):
             link.call(channel, spec.Basic.Qos(0, prefetch))
             link.call(channel, spec.Basic.Consume(0, self._queue, _TAG, arguments={"x-stream-offset": offset}))
         while count != limit:
@@ -225,9 +226,9 @@ class QueueReader:
             elif link.deliveries:
                 delivery = link.deliveries.popleft()
                 if delivery.channel == end_channel:
-                    end_offset = _offset(delivery.message)
+                    end_offset = min(end_offset, stream_offset(delivery.message))
                     continue
-                if end_offset < math.inf and _offset(delivery.message) >= end_offset:
+                if end_offset < ALL_OFFSETS.stop and stream_offset(delivery.message) >= end_offset:
                     return
                 yield delivery.message
                 if (count := count + 1) % (BATCH // 2) == 0:
@@ -301,7 +302,7 @@ def as_published(delivery: Arrival) -> RawMessage:
     return delivery.message
 
 
-def _offset(message: RawMessage) -> int:
+def stream_offset(message: RawMessage) -> int:
     """Return the offset of a message that a stream has delivered."""
     headers = split_fields(split_properties(message.properties)["headers"])
     return next(int.from_bytes(value) for name, _, value in headers if name == b"x-stream-offset")

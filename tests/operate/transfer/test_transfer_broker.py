@@ -9,6 +9,7 @@ import tracemalloc
 from collections import Counter
 from contextlib import closing
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pika
@@ -20,7 +21,7 @@ from rmqcluster.client.dead_letters import QUEUE_HEADER
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
 from rmqcluster.operate import framing, vhost_access
 from rmqcluster.operate.backup.streams import Piped
-from rmqcluster.operate.messages import files
+from rmqcluster.operate.messages import files, stream_times
 from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.targets import requests
 from rmqcluster.operate.transfer import forwarding, link, reading
@@ -258,6 +259,33 @@ def test_a_stream_is_read_to_its_end_and_cannot_be_moved(place):
     assert place.run("peek", "s", "--limit", "2")[1].count("body: ") == 2
     assert place.run("export", "s", "out.jsonl") == (0, "copied 2,300 messages of s to out.jsonl\n")
     assert "is a stream" in place.run("move", "s", "b")[1]
+
+
+@pytest.mark.slow
+def test_a_period_of_a_stream_is_exported_with_its_times_and_can_be_replayed(place, monkeypatch):
+    monkeypatch.setattr(stream_times, "CHUNKS_AT_ONCE", 7)
+    place.queue("s", {"x-queue-type": "stream"}, numbered(300))
+    place.queue("b")
+    borders = []
+    for body in b"bad", b"fixed":
+        borders.append(border := datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=2))
+        while datetime.now(UTC) < border:
+            place.connection.sleep(0.05)
+        for _ in range(20):
+            place.channel.basic_publish("", "s", body)
+    since, until = (border.isoformat() for border in borders)
+
+    assert place.result("export", "s", "bad.jsonl", "--since", since, "--until", until)[0] == 0
+    entries = [json.loads(line) for line in Path("bad.jsonl").read_text().splitlines()[1:]]
+    assert [(entry["body"], since <= entry["time"] < until) for entry in entries] == [("bad", True)] * 20
+    assert place.result("import", "b", "bad.jsonl") == (0, "published 20 messages to b\n")
+    shown = place.result("peek", "s", "--since", until, "--limit", "99")[1]
+    assert (shown.count("  time: "), shown.count("body: fixed")) == (20, 20)
+    assert place.result("peek", "s", "--until", since, "--limit", "999")[1].count("  time: ") == 300
+    for empty in ("--since", "2999-01-01"), ("--until", "2001-01-01"):
+        assert place.result("peek", "s", *empty) == (0, "no message waits in s\n")
+    assert "is no stream" in place.result("peek", "b", "--since", "5m")[1]
+    assert "has to be the earlier one" in place.result("peek", "s", "--since", until, "--until", since)[1]
 
 
 @pytest.mark.slow
