@@ -1,0 +1,54 @@
+"""Starts the detector of purges and deletions in a broker, and reads the *losses* that it has recorded.
+
+Each broker's detector also holds the losses of the others, for a day and in memory. So they are forgotten only if all
+brokers stop at once. Of more than 500, the largest of each queue and account are kept.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from rmqcluster.broker.erlang import function, json_answer, json_call
+from rmqcluster.broker.erlang.modules import Modules
+from rmqcluster.cluster.core.queues.purges import LARGE_MESSAGES, LossKind, QueueLoss
+
+LOADING_SECONDS = 90.0
+_MODULES = Modules("rmqcluster_purges", "purges/rmqcluster_*", is_resident=True)
+_KNOWN_LOSSES = json_call(function("purges/known_losses"))
+
+
+def known_losses(read_json: Callable[[str], Any]) -> list[QueueLoss] | None:
+    """Return the losses that any broker knows of, oldest first, or None if no detector runs.
+
+    `read_json` evaluates a `json_answer` expression in any one broker, which waits at most 2 s for the others.
+    """
+    answers = read_json(_KNOWN_LOSSES)
+    by_id = {row["id"]: _loss(row) for rows in answers for row in rows}
+    return sorted(by_id.values(), key=lambda loss: loss.at) if answers else None
+
+
+def start(read_json: Callable[..., Any]) -> None:
+    """Start the detector unless it runs. Only the broker's own supervisor may call this. Raises CommandFailed."""
+    expression = json_answer(_MODULES.run(f"rmqcluster_purges:ensure({LARGE_MESSAGES})"))
+    read_json(expression, deadline_seconds=LOADING_SECONDS)
+
+
+def losses_since(read_json: Callable[[str], Any], serial: int) -> tuple[list[QueueLoss], int]:
+    """Return what this broker has learnt after `serial`, and the serial number for the next call in the same boot.
+
+    Begin with 0. Raises CommandFailed, also if the detector does not run.
+    """
+    rows = read_json(json_answer(f"rmqcluster_purges:since({serial})"))
+    return [_loss(row) for row in rows], rows[-1]["serial"] if rows else serial
+
+
+def _loss(row: Mapping[str, Any]) -> QueueLoss:
+    return QueueLoss(
+        id=row["id"],
+        kind=LossKind(row["kind"]),
+        at=row["at_ms"] / 1000,
+        vhost=row["vhost"],
+        queue=row["queue"],
+        messages=row["messages"],
+        account=row["account"],
+        node=row["node"],
+    )

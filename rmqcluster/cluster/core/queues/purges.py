@@ -1,0 +1,27 @@
+"""The record of a purge or a deletion of a queue that held messages, as the brokers' detectors report it. Pure."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+LARGE_MESSAGES = 1000  # a loss of this many messages is notified
+
+
+class LossKind(StrEnum):
+    """How a queue lost its messages. The values are stored."""
+
+    PURGE = "purge"
+    DELETION = "deletion"
+
+
+@dataclass(frozen=True, slots=True)
+class QueueLoss:
+    """One purge or deletion."""
+
+    id: str  # the same on every broker
+    kind: LossKind
+    at: float  # when it began, in Unix seconds by the clock of `node`'s host
+    vhost: str
+    queue: str
+    messages: int | None  # those that were ready; None if the queue was down, or a stream could not be counted
+    account: str  # "rabbitmqctl" for RabbitMQ's tools, and "" if it is unknown
+    node: str  # the broker through which it was requested
