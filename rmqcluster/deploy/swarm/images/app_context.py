@@ -14,6 +14,9 @@ from urllib.parse import unquote
 from rmqcluster.base.commands import Command
 from rmqcluster.base.config import parse
 from rmqcluster.base.text import Say, printable
+from rmqcluster.deploy.backups.cluster_files import OUTSIDE
+from rmqcluster.deploy.backups.destination import SSH_KEY_FILE
+from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE
 from rmqcluster.deploy.swarm.project import directory, worker_wiring
 from rmqcluster.deploy.swarm.project.wanted import Project, dotenv
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, APP_FROM, ENV_FILE, SECRETS
@@ -147,10 +150,10 @@ def _stack_files(project: Project) -> Iterator[Path]:
     variables = project.variables
     # Any zip file counts as a backup, so that a damaged backup is left out too.
     yield from (dotenv(stack_directory, variables), stack_directory / "tls", *stack_directory.glob("*.zip"))
-    yield from (stack_directory / name for name in directory.names())
+    yield from (stack_directory / name for name in (*directory.names(), KEY_FILE, POINTS_KEY_FILE, OUTSIDE))
     yield from (
         stack_directory / variables[name]
-        for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY")
+        for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY", SSH_KEY_FILE)
         if variables.get(name)
     )
     yield from project.private_files()

@@ -14,6 +14,9 @@ from rmqcluster.base.config.private_files import Private
 from rmqcluster.base.process import programs
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY
+from rmqcluster.deploy.backups.cluster_files import OUTSIDE
+from rmqcluster.deploy.backups.destination import SSH_KEY_FILE
+from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.worker_wiring import ENV_FILE, SECRETS
 from rmqcluster.errors import ConfigurationError
@@ -24,6 +27,7 @@ PATTERNS = (
     *("*.env", "/*.env.*", "!/.env.example", "/*.env~"),  # including the copies that a rotation or an editor leaves
     ".*.new",  # what a killed command was writing
     *("/tls/", "/secrets/", "/*.zip", "/backups/", "/postgres.sql", "/postgres.tar", DEFAULT_DEMO_DIRECTORY),
+    *(f"/{KEY_FILE}", f"/{POINTS_KEY_FILE}", f"/{OUTSIDE}/"),
 )
 GIT_SECONDS = 10.0
 
@@ -60,9 +64,8 @@ def _private(root: Path, environ: Mapping[str, str]) -> Iterator[Path]:
     """Yield the paths with secrets whose names the user has chosen, so that PATTERNS may not cover them."""
     variables = project.variables_here(root, environ)
     yield project.dotenv(root, environ)
-    yield from (
-        root / variables[name] for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY") if variables.get(name)
-    )
+    names = (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY", SSH_KEY_FILE)
+    yield from (root / variables[name] for name in names if variables.get(name))
     for path in root.glob("*"):
         with suppress(OSError):
             if path.suffix != ".py" and path.is_file() and private_files.kind(path) in (Private.KEY, Private.BACKUP):
