@@ -185,15 +185,15 @@ def find_keys(directory: Path) -> Keys | None:
     return next((keys for keys in found if keys.directory_recipient), found[0] if found else None)
 
 
-def ensure_keys(directory: Path) -> tuple[Keys, bool]:
+def ensure_keys(directory: Path, new: Keys | None = None) -> tuple[Keys, bool]:
     """Return the keys in a cluster's directory, and whether they were created now. No file is ever replaced.
 
-    Raises Busy, CommandFailed or ConfigurationError.
+    A directory without keys gets `new`, if they are given. Raises Busy, CommandFailed or ConfigurationError.
     """
     try:
         with atomic.locked(directory, Busy):
             found = find_keys(directory)
-            keys = found or Keys.generate()
+            keys = found or new or Keys.generate()
             # The full file comes first, so that a crash leaves no recipient whose key is lost.
             if found is None:
                 atomic.write_file(directory / KEY_FILE, keys.as_text().encode())
