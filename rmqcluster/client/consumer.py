@@ -16,11 +16,10 @@ import re
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from threading import Condition
+from threading import Condition, Thread
 from types import TracebackType
 from typing import Any, Self
 
@@ -145,10 +144,24 @@ class Consumer:
         # Nothing would await it, so its messages would be acknowledged without being handled.
         if inspect.iscoroutinefunction(function):
             raise TypeError(CANNOT_AWAIT)
-        with ThreadPoolExecutor(threads, self._queue_name) as pool:
-            workers = [pool.submit(self._work, function, backoff or self._backoff) for _ in range(threads)]
+        if threads < 1:
+            raise ValueError(f"threads must be at least 1, not {threads}")
+        errors: list[BaseException] = []
+
+        def work() -> None:
+            try:
+                self._work(function, backoff or self._backoff)
+            except BaseException as error:
+                errors.append(error)
+
+        # Unlike a pool's threads, these are daemons if the caller's is, so that they let its process end.
+        workers = [Thread(target=work, name=f"{self._queue_name}_{number}") for number in range(threads)]
         for worker in workers:
-            worker.result()
+            worker.start()
+        for worker in workers:
+            worker.join()
+        if errors:
+            raise errors[0]
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Stop consuming, wait up to `timeout` seconds for the messages being handled, and requeue the rest."""

@@ -94,6 +94,16 @@ def test_threads_and_exit_handlers_may_publish_after_the_main_thread():
     assert run(program) == ([], [3])
 
 
+def test_a_consumer_that_runs_in_a_daemon_thread_lets_its_process_end():
+    program = """
+        import time
+        threading.Thread(target=Consumer("q", servers).run, args=(print,), daemon=True).start()
+        while not any(thread.name == "q_0" for thread in threading.enumerate()):
+            time.sleep(0.01)
+    """
+    assert run(program) == ([], [])
+
+
 def test_an_async_handler_is_refused_instead_of_acknowledging_unhandled_messages():
     program = """
         async def handle(delivery): ...
