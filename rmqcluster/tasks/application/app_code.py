@@ -33,7 +33,9 @@ SHOWN_NAMES = 20  # how many of the paths that were left out a note lists for ea
 IGNORED = dockerignore.NAME
 GIT_IGNORED = "ignored by git"
 DATABASE = "databases"
+OUTSIDE = "links to data outside the project"
 NOT_CODE = "hidden, or not code"
+_NEWLY_LEFT_OUT = (GIT_IGNORED, DATABASE, OUTSIDE)
 # The start of a SQLite database, of its write-ahead log or journal, or of an archive from pg_dump.
 _DATABASE_FILE = re.compile(rb"SQLite format 3\0|\x37\x7f\x06[\x82\x83]|\xd9\xd5\x05\xf9\x20\xa1\x63\xd7|PGDMP\x01")
 # A dump of PostgreSQL or MySQL as text counts only if it has rows, since a schema may be part of the code.
@@ -96,15 +98,16 @@ def select(
 def check_nothing_lost(source: Path, code: AppCode, deployed: Iterable[str]) -> None:
     """Raise OperationRefused if the workers would lose files without the user having decided so.
 
-    Rolling update from 0.18.2: that release also deployed databases and what git ignores, and tasks may need some of
-    them. `deployed` has the relative paths of the files that it gave the workers.
+    Rolling update from 0.18.2: that release also deployed what `_NEWLY_LEFT_OUT` names, and tasks may need some of
+    that. `deployed` has the relative paths of the files that it gave the workers.
     """
     had = {path for file in map(Path, deployed) for path in (file, *file.parents)}
-    lost = [path for path, reason in code.left_out.items() if reason in (GIT_IGNORED, DATABASE) and path in had]
+    lost = [path for path, reason in code.left_out.items() if reason in _NEWLY_LEFT_OUT and path in had]
     if lost:
         names = "".join(f"  {_listed(source, path)}\n" for path in lost)
         raise OperationRefused(
-            f"databases and files that git ignores are no longer deployed, so the workers would lose:\n{names}"
+            "databases, linked data from outside, and files that git ignores are no longer deployed, "
+            f"so the workers would lose:\n{names}"
             f"Nothing was changed. In {_shown(source)}, add each path to {INCLUDE} if tasks need it, and otherwise to "
             f"{IGNORED}. Then repeat this command"
         )
@@ -228,7 +231,14 @@ class _Walk:
         on_the_way = [real, *real.parents][: len(real.parts) - len(common_parent.parts)]
         if any(place in self.excluded for place in on_the_way) or any(map(_is_no_code, {self.top / path, *on_the_way})):
             return NOT_CODE
-        return self.why_ignored(path)
+        return self.why_ignored(path) or (OUTSIDE if self._is_link_to_outside_data(path, real) else None)
+
+    def _is_link_to_outside_data(self, path: Path, real: Path) -> bool:
+        """Tell whether the path is a link that leaves the project and its repository, and leads to no Python code."""
+        if not (self.top / path).is_symlink() or any(map(path.is_relative_to, self.unignored)):
+            return False
+        is_inside = self.top in real.parents or self.git.is_in_work_tree(real)
+        return not is_inside and os.access(real, os.F_OK) and real.suffix != ".py" and not any(real.rglob("*.py"))
 
 
 def _is_database(file: Path) -> bool:
@@ -270,7 +280,7 @@ def _notes(top: Path, verdicts: Mapping[Path, str | None]) -> Iterator[str]:
 
     Advice on how to include them follows, unless `NOT_CODE` was the only reason.
     """
-    for reason in (*Private, DATABASE, GIT_IGNORED, IGNORED, NOT_CODE):
+    for reason in (*Private, DATABASE, GIT_IGNORED, IGNORED, OUTSIDE, NOT_CODE):
         paths = [path for path, path_reason in verdicts.items() if path_reason == reason and path.name != "__pycache__"]
         paths.sort(key=lambda path: len(path.parts))
         names = [_listed(top, path) for path in paths[:SHOWN_NAMES]]

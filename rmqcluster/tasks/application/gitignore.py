@@ -40,6 +40,11 @@ class GitIgnore:
             root = self._top
         return self._rules_of(root)(path)
 
+    def is_in_work_tree(self, path: Path) -> bool:
+        """Tell whether a resolved path is in the work tree of a repository that has the project."""
+        root = self._root_of(self._top)
+        return os.path.lexists(root / ".git") and root in path.parents and not self._rules_of(root)(self._top)
+
 
 def _root_of(directory: Path) -> Path:
     """Return the top of the work tree that has this directory, or else that of the file system."""

@@ -129,6 +129,16 @@ def test_a_link_counts_as_itself_and_as_its_target(tmp_path, select):
     assert select(top) == ["library/code.py", "shop/jobs.py"]
 
 
+def test_data_behind_a_link_ships_only_from_the_projects_repository_or_on_request(tmp_path, select):
+    top = write(tmp_path / "repository" / "p", "shop/jobs.py", "../templates/mail.txt", "../../private/customers.csv")
+    git(top.parent, "init")
+    for name, target in {"templates": "../templates", "all": "../../private", "one": "all/customers.csv"}.items():
+        (top / name).symlink_to(target)
+    assert select(top) == ["shop/jobs.py", "templates/mail.txt"]
+    (top / ".rmqcluster-include").write_text("all")
+    assert select(top) == ["all/customers.csv", "shop/jobs.py", "templates/mail.txt"]
+
+
 def test_a_repository_that_git_cannot_read_ships_nothing_ignored(tmp_path):
     top = write(tmp_path / "p", *KEPT, *IGNORED, **RULES, **{".git": "gitdir: /absent"})
     assert files(top) == KEPT
