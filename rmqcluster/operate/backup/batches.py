@@ -7,10 +7,10 @@ the length and CRC-32 of the records.
 
 import struct
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
 from enum import StrEnum
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 from rmqcluster.operate.backup.contents import QueueName
 
@@ -42,6 +42,8 @@ class SavedQueue:
     omission: Omission | None = None
     left_out: int | None = 0  # the number of messages; None if the queue did not say
     problem: str = ""  # why it has FAILED
+    stored_offsets: Mapping[str, int] = field(default_factory=dict)  # of a stream's consumers, by their names
+    has_consumers: bool | None = None  # None unless a quorum queue has said
 
     @property
     def key(self) -> QueueName:
@@ -54,6 +56,25 @@ class SavedQueue:
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
+
+    @classmethod
+    def from_json(cls, row: Any) -> Self:
+        """Raises KeyError, TypeError or ValueError if the parsed JSON has an unexpected shape."""
+        # The files of 0.18.2 have neither of these.
+        offsets = typed(typed(row, dict).get("stored_offsets", {}), dict)
+        has_consumers = row.get("has_consumers")
+        return cls(
+            vhost=typed(row["vhost"], str),
+            name=typed(row["name"], str),
+            type=typed(row["type"], str),
+            messages=typed(row["messages"], int),
+            bytes=typed(row["bytes"], int),
+            omission=None if row["omission"] is None else Omission(row["omission"]),
+            left_out=None if row["left_out"] is None else typed(row["left_out"], int),
+            problem=typed(row["problem"], str),
+            stored_offsets={name: typed(offset, int) for name, offset in offsets.items()},
+            has_consumers=None if has_consumers is None else typed(has_consumers, bool),
+        )
 
 
 class Batch(NamedTuple):
@@ -98,25 +119,14 @@ def count_messages(batches: Iterable[Batch], index: Sequence[SavedQueue], skippe
 
 def parse_index(rows: Any) -> tuple[SavedQueue, ...]:
     """Build the index from parsed JSON. Raises KeyError, TypeError or ValueError if that has an unexpected shape."""
-    index = tuple(
-        SavedQueue(
-            vhost=_typed(row["vhost"], str),
-            name=_typed(row["name"], str),
-            type=_typed(row["type"], str),
-            messages=_typed(row["messages"], int),
-            bytes=_typed(row["bytes"], int),
-            omission=None if row["omission"] is None else Omission(row["omission"]),
-            left_out=None if row["left_out"] is None else _typed(row["left_out"], int),
-            problem=_typed(row["problem"], str),
-        )
-        for row in rows
-    )
+    index = tuple(map(SavedQueue.from_json, rows))
     if len({queue.key for queue in index}) < len(index):
         raise ValueError("its index of messages has a queue twice")
     return index
 
 
-def _typed(value: Any, expected: type) -> Any:
+def typed(value: Any, expected: type) -> Any:
+    """Return a value of the parsed index. Raises TypeError unless it has just this type."""
     if type(value) is not expected:
         raise TypeError("its index of messages has a value of the wrong type")
     return value
