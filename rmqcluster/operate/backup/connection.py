@@ -37,7 +37,9 @@ class Brokers:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._relay: Relay | None = None
-        modules = Modules("rmqcluster_backup", "backup/rmqcluster_*", "shared/rmqcluster_fifo")
+        modules = Modules(
+            "rmqcluster_backup", "backup/rmqcluster_*", "shared/rmqcluster_code", "shared/rmqcluster_fifo"
+        )
         self._expression = modules.run(called("rmqcluster_backup:serve", "Relay")) + "."
 
     def close(self) -> None:
