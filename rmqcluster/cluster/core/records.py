@@ -5,12 +5,13 @@ They are here so that those packages need not import each other. The records on 
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from enum import Enum, auto
 
 from rmqcluster.cluster.core import actions
 from rmqcluster.cluster.core.model import Announcement, Decision, Observation, Purpose, View
 from rmqcluster.cluster.core.operations import Operation, OperationKind, is_repair
+from rmqcluster.cluster.core.queues.purges import QueueLoss
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.core.workload.report import WorkloadReport
@@ -26,6 +27,8 @@ OLD_DISK = "old disk"  # it waits to be replaced, because its data is an old cop
 DAMAGED = "damaged"  # it waits to be replaced, because its files are damaged
 DISK_FAILED = "disk failed"  # its disk hangs, or answers with errors
 SET_ASIDE = "set aside"  # its broker is kept down, because it limps
+
+INNER_EVENT_FIELDS = ("key", "losses")
 
 # The actions that the store writes together with an event in the history; `SetMaster` only if it ends an
 # operation.
@@ -101,6 +104,13 @@ class Event:
     id: str = ""
     code: str = ""  # a `Code`, possibly of a later release
     values: tuple[str, ...] = ()  # the details that belong to that code, which `Code` lists
+    # "MILLISECONDS-NUMBER": when its member saw it, and what tells it from all others, whether or not Redis gets it.
+    key: str = ""
+    losses: tuple[QueueLoss, ...] = ()  # the largest of those that it reports
+
+    def as_json(self) -> dict[str, object]:
+        """Return the fields that programs get. They name no account."""
+        return {name: value for name, value in asdict(self).items() if name not in INNER_EVENT_FIELDS}
 
     @property
     def shown_kind(self) -> str:
