@@ -1,8 +1,12 @@
 """What a repository needs of the place that keeps its objects."""
 
+import re
+import secrets
 from typing import Protocol
 
 from rmqcluster.errors import CommandFailed, ExitCode
+
+UNFINISHED = "unfinished"  # the folder of files that are being written
 
 
 class StorageFailed(CommandFailed):
@@ -42,3 +46,18 @@ class Storage(ReadableStorage, Protocol):
 
     def delete(self, name: str) -> None:
         """Delete an object, if it exists. This needs no free space."""
+
+    def discard_unfinished(self) -> None:
+        """Remove what interrupted writes have left. A write that is still under way then fails."""
+
+    def spare_bytes(self) -> int | None:
+        """Return how much more may be written, or None if that is unknown. It is negative if too much was."""
+
+
+def temporary_name(name: str) -> str:
+    """Return a unique name under which a file system can keep an object until it is whole."""
+    return f"{UNFINISHED}/{name.replace('/', '-')}.{secrets.token_hex(8)}"
+
+
+def is_temporary(file_name: str) -> bool:
+    return re.fullmatch(r"[\w.-]+\.[0-9a-f]{16}", file_name) is not None

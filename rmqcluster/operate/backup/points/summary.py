@@ -4,34 +4,34 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from rmqcluster.cluster.core.points import Gap
 from rmqcluster.operate.backup.archive import Manifest
-from rmqcluster.operate.backup.batches import SavedQueue
-
-GAPS_MAX = 20
+from rmqcluster.operate.backup.retention import RowCount
 
 
 @dataclass(frozen=True, slots=True)
 class Pin:
-    """Keeps the point `number`, because it is the last one before a loss. A later point carries the pin."""
+    """Keeps the point `number`, because it is the last one before a loss. Later points carry the pin."""
 
     number: int
     reason: str  # for the operator, such as "before the purge of orders"
+    messages: int = 0  # how many were lost
+    since_seconds: float = 0  # the `running_seconds` of the first point that carried it; the writer sets this
 
 
 @dataclass(frozen=True, slots=True)
 class PointSummary:
     number: int  # Later points of a repository have higher numbers. Some numbers are skipped.
     manifest: Manifest  # its time, cluster, versions and task database
-    counts: Mapping[str, int] = field(default_factory=dict)  # of each kind of definition in `contents.COUNTED`
+    counts: Mapping[str, RowCount] = field(default_factory=dict)  # of its definitions, by section
     messages: int = 0
     message_bytes: int = 0
-    gaps: tuple[SavedQueue, ...] = ()  # the first `GAPS_MAX` queues whose messages it lacks, the largest first
-    gap_count: int = 0  # the number of all such queues
-    left_out: int = 0  # the messages that they are known to have had
-    other_gaps: tuple[str, ...] = ()  # whatever else it lacks, in words, such as the task database
+    gaps: tuple[Gap, ...] = ()
     has_directory: bool = False
     uploaded_bytes: int = 0  # what it has added to the repository, apart from its manifest
-    pins: tuple[Pin, ...] = ()  # of earlier points; each point repeats those that still hold
+    running_seconds: float = 0  # its time on the clock by which points expire; see `expiry.py`
+    pins: tuple[Pin, ...] = ()  # Each point repeats those that still hold, so the newest has them all.
+    kept: tuple[int, ...] = ()  # earlier points that have what this one lacks; they stay while it is the newest
 
     @property
     def at(self) -> datetime:

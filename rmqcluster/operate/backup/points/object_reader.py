@@ -1,0 +1,84 @@
+"""Fetches a repository's objects and documents, and checks each against the reference to it."""
+
+import hashlib
+import json
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import Future
+from typing import TypeVar
+
+from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.errors import CommandFailed
+from rmqcluster.operate.backup.points import deltas
+from rmqcluster.operate.backup.points.manifests import Document
+from rmqcluster.operate.backup.points.objects import Damaged, Stored, unsealed
+from rmqcluster.operate.backup.points.storage import ReadableStorage
+
+T = TypeVar("T")
+R = TypeVar("R")
+PARALLEL_REQUESTS = 8
+
+
+class ObjectReader:
+    """Every method raises Damaged or StorageFailed."""
+
+    def __init__(self, storage: ReadableStorage, key: Key) -> None:
+        self.storage = storage
+        self.key = key
+
+    def fetch(self, stored: Stored) -> bytes:
+        """Return an object's encrypted bytes."""
+        data = self.storage.get(stored.name)
+        if data is None:
+            raise Damaged(self.storage, stored.name, "is missing")
+        if not stored.matches(data):
+            raise Damaged(self.storage, stored.name, "is damaged or was replaced: its checksum is wrong")
+        return data
+
+    def fetch_intact(self, objects: Iterable[Stored]) -> dict[Stored, bytes]:
+        """Fetch several small objects at once, and leave out the damaged ones."""
+
+        def attempt(stored: Stored) -> tuple[Stored, bytes | None]:
+            try:
+                return stored, self.fetch(stored)
+            except Damaged:
+                return stored, None
+
+        return {stored: data for stored, data in in_parallel(attempt, set(objects)) if data is not None}
+
+    def content(self, stored: Stored, fetched: Mapping[Stored, bytes] | None = None) -> bytes:
+        """Return an object's decrypted content. `fetched` has encrypted objects that are already at hand."""
+        return unsealed(self.key, fetched[stored] if fetched and stored in fetched else self.fetch(stored))
+
+    def text(self, document: Document, fetched: Mapping[Stored, bytes] | None = None) -> str:
+        text = self.content(document.base, fetched).decode() if document.base else ""
+        if isinstance(document.delta, Stored):
+            text = deltas.applied(text, json.loads(self.content(document.delta, fetched)))
+        elif document.delta is not None:
+            text = deltas.applied(text, document.delta)
+        if hashlib.sha256(text.encode()).hexdigest() != document.sha256:
+            raise CommandFailed(f"a point in {self.storage} was written wrongly: a checksum differs. Choose another")
+        return text
+
+
+def in_parallel(work: Callable[[T], R], items: Iterable[T], ahead: int = PARALLEL_REQUESTS) -> Iterator[R]:
+    """Yield the results in order, with at most `ahead` calls under way. The first error ends it.
+
+    An executor's threads would keep an interrupted command from exiting until a hanging request has timed out.
+    """
+    pending: deque[Future[R]] = deque()
+    for item in items:
+        if len(pending) >= ahead:
+            yield pending.popleft().result()
+        pending.append(Future())
+        threading.Thread(target=_fulfil, args=(pending[-1], work, item), name="points", daemon=True).start()
+    while pending:
+        yield pending.popleft().result()
+
+
+def _fulfil(future: Future[R], work: Callable[[T], R], item: T) -> None:
+    try:
+        future.set_result(work(item))
+    except BaseException as error:
+        future.set_exception(error)

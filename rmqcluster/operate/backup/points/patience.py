@@ -1,0 +1,62 @@
+"""Ends the wait for a call that may block for ever, such as one on a dead network file system."""
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from typing import TypeVar
+
+T = TypeVar("T")
+PATIENCE_SECONDS = 30.0
+STUCK_MAX = 16
+
+
+class Stalled(TimeoutError):
+    """A call has made no progress for too long."""
+
+
+class Progress:
+    """Lets a call say that it is still getting on."""
+
+    def __init__(self) -> None:
+        self.steps = 0
+        self.is_abandoned = False
+
+    def step(self) -> None:
+        """Note progress. Raises Stalled if nobody waits any more, so that a call which wakes late does no more."""
+        if self.is_abandoned:
+            raise Stalled
+        self.steps += 1
+
+
+class Patience:
+    """Runs calls in threads, and waits for each only while it makes progress."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._stuck: set[object] = set()
+
+    def run(self, work: Callable[[Progress], T]) -> T:
+        """Return the result of `work`, or raise its error. Raises Stalled, also while many earlier calls still hang."""
+        if len(self._stuck) >= STUCK_MAX:
+            raise Stalled("it still has not answered earlier requests")
+        progress = Progress()
+        future: Future[T] = Future()
+
+        def fulfil() -> None:
+            try:
+                future.set_result(work(progress))
+            except BaseException as error:
+                future.set_exception(error)
+
+        threading.Thread(target=fulfil, name="storage", daemon=True).start()
+        try:
+            steps = -1
+            while steps != progress.steps:
+                steps = progress.steps
+                if wait([future], self._seconds).done:
+                    return future.result()
+        finally:
+            progress.is_abandoned = True
+        self._stuck.add(future)
+        future.add_done_callback(self._stuck.discard)
+        raise Stalled(f"it has not answered for {self._seconds:g} s")

@@ -1,0 +1,112 @@
+"""Removes what a repository no longer needs. It writes nothing that a full destination could keep it from.
+
+A manifest always goes before its packs, so a kill leaves only packs that the next run removes.
+"""
+
+import json
+import sys
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+
+from rmqcluster.operate.backup.points import expiry, manifests, objects
+from rmqcluster.operate.backup.points.manifests import PointManifest
+from rmqcluster.operate.backup.points.object_reader import in_parallel
+from rmqcluster.operate.backup.points.objects import NewerFormat, number_of, point_name
+from rmqcluster.operate.backup.points.point import PACK_LIST
+from rmqcluster.operate.backup.points.repository import Listing, Repository
+from rmqcluster.operate.backup.points.storage import Storage, StorageFull
+
+# An abandoned manifest stays for this many numbers, in case a request that has timed out still arrives.
+ABANDONED_KEPT = 20
+_READ_TOGETHER = 32
+
+
+class Upkeep:
+    """Every method raises StorageFailed, ForeignRepository or NewerFormat."""
+
+    def __init__(self, repository: Repository, storage: Storage) -> None:
+        self._repository = repository
+        self._storage = storage
+        self._pack_lists: dict[str, tuple[str, ...]] = {}  # the names in each list of packs, by its hash
+
+    def look(self) -> tuple[Listing, dict[str, int]]:
+        """Return the manifests, and the sizes of all objects."""
+        listing = self._repository.listing()
+        for problem in listing.problems.values():
+            if isinstance(problem, NewerFormat):
+                raise problem
+        return listing, {**listing.sizes, **self._repository.sizes(objects.PACKS)}
+
+    def abandon_unfinished(self) -> tuple[Listing, dict[str, int]]:
+        """Remove the packs of a point that was never completed, and return what `look` finds afterwards.
+
+        Its writer may still be alive. So its number is taken first, and its packs go only if that has succeeded.
+        """
+        listing, sizes = self.look()
+        self._storage.discard_unfinished()
+        unfinished = [name for name in sizes if number_of(name) > listing.highest_number]
+        if not unfinished:
+            return listing, sizes
+        number = max(map(number_of, unfinished))
+        abandoned = objects.sealed(self._repository.key, manifests.encode_abandoned(number))
+        try:
+            if self._storage.put_if_absent(point_name(number), abandoned):
+                self.remove((), *self.look())
+        except StorageFull:
+            # That writer cannot complete its point here either, and checks for its packs when it tries.
+            if self._repository.listing().highest_number == listing.highest_number:
+                self._delete(unfinished)
+                with suppress(StorageFull):
+                    self._storage.put_if_absent(point_name(number), abandoned)
+        return self.look()
+
+    def needs(self, listing: Listing, sizes: Mapping[str, int]) -> dict[int, Collection[str]]:
+        """Return the names of each point's objects. One that cannot tell may need any pack up to its own number."""
+        self._read_pack_lists(listing.manifests)
+        needs: dict[int, Collection[str]] = {}
+        for number, found in listing.findings.items():
+            if isinstance(found, PointManifest) and (sha256 := found.documents[PACK_LIST].sha256) in self._pack_lists:
+                own = {point_name(number), *(stored.name for stored in found.objects)}
+                needs[number] = (*own, *self._pack_lists[sha256])
+            elif found is not None:
+                packs = (name for name in sizes if name not in listing.sizes and number_of(name) <= number)
+                needs[number] = (point_name(number), *packs)
+        return needs
+
+    def remove(self, numbers: Collection[int], listing: Listing, sizes: Mapping[str, int]) -> None:
+        """Delete these points, and every pack that no other needs. Packs of a point that is under way stay."""
+        highest = listing.highest_number
+        stale = [n for n, found in listing.findings.items() if found is None and n < highest - ABANDONED_KEPT]
+        needed = {
+            name for number, names in self.needs(listing, sizes).items() if number not in numbers for name in names
+        }
+        self._delete([point_name(number) for number in (*numbers, *stale)])
+        packs = sizes.keys() - listing.sizes.keys()
+        self._delete([name for name in packs - needed if number_of(name) <= highest])
+
+    def crowded_out(self, listing: Listing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]) -> set[int]:
+        """Return the points that have to go besides those in `gone`, so that the others fit into `limit_bytes`."""
+        if not listing.points:
+            return set()
+        needs = {number: names for number, names in self.needs(listing, sizes).items() if number not in gone}
+        # The highest number must stay taken, even by a damaged manifest.
+        needs = {number: names for number, names in needs.items() if number <= listing.points[-1].number}
+        return expiry.crowded_out(needs, sizes, listing.points[-1], limit_bytes)
+
+    def _read_pack_lists(self, points: Collection[PointManifest]) -> None:
+        reader = self._repository.reader
+        documents = [point.documents[PACK_LIST] for point in points]
+        known = {each.sha256: self._pack_lists[each.sha256] for each in documents if each.sha256 in self._pack_lists}
+        new = [document for document in documents if document.sha256 not in known]
+        for start in range(0, len(new), _READ_TOGETHER):
+            group = new[start : start + _READ_TOGETHER]
+            fetched = reader.fetch_intact(stored for document in group for stored in document.objects)
+            for document in group:
+                if document.sha256 not in known and all(stored in fetched for stored in document.objects):
+                    rows = json.loads(reader.text(document, fetched))
+                    known[document.sha256] = tuple(sys.intern(row[0]) for row in rows)
+        self._pack_lists = known
+
+    def _delete(self, names: Collection[str]) -> None:
+        for _ in in_parallel(self._storage.delete, sorted(names)):
+            pass

@@ -1,0 +1,118 @@
+"""Adds restore points to a repository, and expires them.
+
+A point exists once its manifest does, and that is written last. Its number is claimed by put-if-absent, and a pack is
+removed only when the number that it was written for is taken. So a second writer costs points, but damages none.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.operate.backup.points import expiry, objects
+from rmqcluster.operate.backup.points.bound import Bound
+from rmqcluster.operate.backup.points.checking import ObjectCheck
+from rmqcluster.operate.backup.points.draft import Draft
+from rmqcluster.operate.backup.points.objects import Stored
+from rmqcluster.operate.backup.points.point import Point
+from rmqcluster.operate.backup.points.repository import Listing, Repository
+from rmqcluster.operate.backup.points.storage import Storage
+from rmqcluster.operate.backup.points.upkeep import Upkeep
+from rmqcluster.operate.backup.points.upload import Room, Upload
+
+CRAMPED_SECONDS = expiry.DAY  # how long the warning lasts, on the running clock
+
+
+@dataclass(frozen=True, slots=True)
+class Expired:
+    numbers: frozenset[int]
+    is_cramped: bool  # A local volume's bound has lately removed points before their time.
+    damage: tuple[str, ...]  # what was found to be lost since the last expiry, and each unreadable manifest
+
+
+class PointWriter:
+    """Keep one for as long as you write, since it remembers what it has read and checked. Use it from one thread.
+
+    `limit_bytes` is for a local volume. Every method raises StorageFailed, ForeignRepository or NewerFormat.
+    """
+
+    def __init__(self, storage: Storage, key: Key, limit_bytes: int | None = None) -> None:
+        self.repository = Repository(storage, key)
+        self._storage = storage
+        self._upkeep = Upkeep(self.repository, storage)
+        self._check = ObjectCheck(self.repository.reader)
+        self._bound = None if limit_bytes is None else Bound(storage, limit_bytes)
+        self._copies: dict[Stored, bytes] = {}
+        self._cramped_at: float | None = None
+        self._lost: set[str] = set()
+
+    def begin(self) -> Draft:
+        """Begin the next point. Any earlier draft, also one of another process, can no longer be completed."""
+        listing, sizes = self._upkeep.abandon_unfinished()
+        if not listing.is_labelled:
+            self._label()
+        previous = self._checked_previous(listing, sizes)
+        room = None
+        if self._bound is not None:
+            room = Room(self._bound, self._bound.usable_bytes(sizes), sum(sizes.values()), self._shrink)
+        number = listing.highest_number + 1
+        upload = Upload(self.repository, self._storage, number, room, self._check.damaged, self._copies)
+        return Draft(upload, previous, next(reversed(listing.points), None))
+
+    def expire(self) -> Expired:
+        """Remove old points, unused packs and what a failed draft has left. This works on a full destination."""
+        listing, sizes = self._upkeep.abandon_unfinished()
+        numbers = expiry.expired(listing.points, listing.problems)
+        if self._bound is not None:
+            numbers |= self._crowded_out(listing, sizes, self._bound.usable_bytes(sizes), numbers)
+        self._upkeep.remove(numbers, listing, sizes)
+        now = listing.points[-1].running_seconds if listing.points else 0
+        is_cramped = self._cramped_at is not None and now - self._cramped_at < CRAMPED_SECONDS
+        damage = [f"{name} in {self._storage} was missing or damaged" for name in sorted(self._lost)]
+        damage += [str(problem) for number, problem in listing.problems.items() if number not in numbers]
+        self._lost = set()
+        return Expired(frozenset(numbers), is_cramped, tuple(damage))
+
+    def _label(self) -> None:
+        label = objects.label(self.repository.key)
+        if not self._storage.put_if_absent(objects.LABEL, label) and not self.repository.listing().is_labelled:
+            self._storage.put(objects.LABEL, label)  # It was damaged. `listing` refuses another key's repository.
+
+    def _checked_previous(self, listing: Listing, sizes: Mapping[str, int]) -> Point | None:
+        """Open the newest point, and check a share of its objects. Return None if its documents are lost."""
+        if not listing.manifests:
+            return None
+        newest = listing.manifests[-1]
+        needed = set(newest.objects)
+        self._copies = {stored: data for stored, data in self._copies.items() if stored in needed}
+        self._copies |= self.repository.reader.fetch_intact(needed - self._copies.keys())
+        if unreadable := needed - self._copies.keys():
+            self._lost |= {stored.name for stored in unreadable}
+            return None
+        point = Point(self.repository.reader, newest, self._copies)
+        lost = self._check.run([*needed, *(pack.stored for pack in point.packs)], sizes)
+        self._lost |= {stored.name for stored in lost}
+        for stored in lost & needed:  # Earlier points may share it, and this repairs them too.
+            self._storage.put(stored.name, self._copies[stored])
+            lost.remove(stored)
+        return point
+
+    def _shrink(self, limit_bytes: int) -> int:
+        """Remove points until the others fit into `limit_bytes`, if that can be done. Return what they take then."""
+        listing, sizes = self._upkeep.look()
+        needs = self._upkeep.needs(listing, sizes)
+
+        def size_of(numbers: set[int]) -> int:
+            return sum(sizes.get(name, 0) for name in {name for number in numbers for name in needs[number]})
+
+        staying = {number for number in needs if not listing.points or number >= listing.points[-1].number}
+        if size_of(staying) > limit_bytes:
+            return size_of(set(needs))
+        numbers = self._crowded_out(listing, sizes, limit_bytes, set())
+        self._upkeep.remove(numbers, listing, sizes)
+        return size_of(needs.keys() - numbers)
+
+    def _crowded_out(self, listing: Listing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]) -> set[int]:
+        numbers = self._upkeep.crowded_out(listing, sizes, limit_bytes, gone)
+        if numbers:
+            self._cramped_at = listing.points[-1].running_seconds
+        return numbers
