@@ -1,7 +1,11 @@
 """What the image and the stack's files promise, as far as reading them tells."""
 
 import re
+from importlib import metadata
 from pathlib import Path
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from rmqcluster.base.config import table
 from rmqcluster.deploy.swarm.project import proxy_wiring, wiring, worker_wiring
@@ -28,7 +32,23 @@ def test_the_image_gets_what_the_runtime_is_tested_with() -> None:
         *("docker", "requests", "urllib3", "certifi", "charset-normalizer", "idna", "ruamel-yaml", "packaging"),
         *("markdown-it-py", "mdurl", "pygments"),
         *("cryptography", "cffi", "pycparser"),
+        *("obstore", "pyrage", "paramiko", "bcrypt", "invoke", "pynacl", "typing-extensions"),
     }
+
+
+def test_the_backup_service_gets_what_is_tested() -> None:
+    """Its lock is installed without dependencies, so it has to name all that its libraries need."""
+    backup, image = _pinned("backup.txt"), _pinned("image.txt")
+    names = {name.split("==")[0] for name in backup}
+    needed = {
+        canonicalize_name(requirement.name)
+        for name in names
+        for requirement in map(Requirement, metadata.requires(name) or ())
+        if requirement.marker is None or requirement.marker.evaluate({"extra": ""})
+    }
+
+    assert backup.items() <= (_pinned("runtime.txt") | _pinned("tasks.txt")).items()
+    assert needed | {"obstore", "paramiko", "psycopg", "pyrage"} <= names | {name.split("==")[0] for name in image}
 
 
 def test_the_site_is_built_with_what_is_there() -> None:
