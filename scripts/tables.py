@@ -198,7 +198,7 @@ def measured() -> str:
     found += [(name, text, "node") for name, text, _ in metrics.OF_MEMBERS]
     found += [(name, text, "peer") for name, text, _ in metrics.OF_LINKS]
     found += [(name, text, "node, kind") for name, text, _ in metrics.OF_PROGRESS]
-    with_labels = (metrics.EXPIRING, metrics.DISKS, metrics.LINK_FAULTS, *metrics.OF_WORKLOAD)
+    with_labels = (metrics.EXPIRING, metrics.DISKS, metrics.LINK_FAULTS, *metrics.OF_WORKLOAD, *metrics.OF_POINTS)
     found += [(name, text, ", ".join(labels)) for name, text, labels, *_ in with_labels]
     return _metrics(found)
 
