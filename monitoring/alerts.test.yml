@@ -275,6 +275,28 @@ tests:
         eval_time: 8m
         exp_samples: [{labels: '{alertname="RabbitMQTaskDatabaseLost"}', value: 1}]
 
+  - name: Backups go on without messages, and restore points are incomplete before they stop
+    interval: 1m
+    input_series:
+      - {series: 'up{job="rmqcluster", instance="a"}', values: 1x15}
+      - {series: 'rmqcluster_backup_age_seconds{instance="a"}', values: 5x15}
+      - {series: 'rmqcluster_backup_messages_age_seconds{instance="a"}', values: 94000x1 5x13}
+      - {series: 'rmqcluster_restore_point_risks{instance="a", kind="point_gaps"}', values: 0x2 1x4 0x7}
+      - {series: 'rmqcluster_restore_point_risks{instance="a", kind="points"}', values: 0x7 1x7}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="RabbitMQBackupOld"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="RabbitMQRestorePointsIncomplete"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{alertname="RabbitMQRestorePointsStopped"}', value: 1}]
+
   - name: Classic queues are converted after a while, and the lease moves meanwhile
     interval: 1m
     input_series:

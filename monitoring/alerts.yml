@@ -218,12 +218,31 @@ groups:
 
       # Silent until the first backup. A daily one may be two hours late.
       - alert: RabbitMQBackupOld
-        expr: min(rmqcluster_backup_age_seconds) > 26 * 3600
+        expr: (min(rmqcluster_backup_messages_age_seconds) or min(rmqcluster_backup_age_seconds)) > 26 * 3600
         labels: {severity: warning}
         annotations:
           summary: "The last backup is {{ $value | humanizeDuration }} old"
           description: "See why it fails: rmqcluster backup FILE"
           runbook: docs/backup.md#take-a-backup
+
+      # The members have already allowed for the interval. `for` covers the first point after a start of the cluster.
+      - alert: RabbitMQRestorePointsStopped
+        expr: max(rmqcluster_restore_point_risks{kind="points"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "No restore points are made"
+          description: "The cause and its remedy: rmqcluster status"
+          runbook: docs/monitoring.md#certificates-and-backups
+
+      - alert: RabbitMQRestorePointsIncomplete
+        expr: max(rmqcluster_restore_point_risks{kind!="points"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Restore points lack something, or are removed early"
+          description: "What they lack, and the remedy: rmqcluster status"
+          runbook: docs/monitoring.md#certificates-and-backups
 
       # The members have already waited before they warn, so these need no `for`.
       - alert: RabbitMQAlarmAhead

@@ -17,8 +17,10 @@ from rmqcluster.broker.node.khepri_move import PluginSurvey
 from rmqcluster.cluster.control import finalizing, guards
 from rmqcluster.cluster.control.request import check_free
 from rmqcluster.cluster.core.model import StoreView
+from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.versions import KHEPRI, series
+from rmqcluster.cluster.store import codec, fields
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, StoreUnavailable
 from rmqcluster.operate import khepri, machine_versions
 from rmqcluster.operate.backup.batches import MESSAGE_SERIES
@@ -97,9 +99,11 @@ class FeatureFlags:
         if any(series(version) not in MESSAGE_SERIES for version in survey.versions.values() if version):
             return None
         client = replace(self._api.administrator(survey.address), seconds=READ_SECONDS)
-        record = large_parameters.by_name(client.rows("/api/global-parameters")).get(BACKUP_PARAMETER)
+        parameters = large_parameters.by_name(client.rows("/api/global-parameters"))
+        record = parameters.get(BACKUP_PARAMETER)
         at = record.get("messages_at") if isinstance(record, dict) else None
-        return at if isinstance(at, int) else 0
+        points = codec.unsigned(str(parameters.get(POINTS_PARAMETER)), fields.points)
+        return max(at if isinstance(at, int) else 0, int(points.messages_at or 0) if points else 0)
 
     def checked(self, *, keep_mnesia: bool) -> FlagSurvey:
         """Return the survey, after checking that its pending flags may be enabled now.

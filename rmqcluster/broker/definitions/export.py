@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from rmqcluster.broker.definitions.reading import BUILT_IN
+from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.cluster.core.queues.helpers import JOURNAL, MIGRATION, MOVER_ACCOUNT, MOVER_EXCHANGE, PREFIX
 from rmqcluster.cluster.core.versions import is_older, series
 
@@ -43,7 +44,7 @@ def completed(export: Mapping[str, Any], exchanges: Rows, global_parameters: Row
 def without_helpers(export: Mapping[str, Any]) -> dict[str, Any]:
     """Return the export without the temporary accounts and exchanges that are used to move messages.
 
-    A migration's journal is removed too, since it contains a password.
+    A migration's journal is removed too, since it contains a password, and so is the backup service's record.
     """
     prefixes = {
         "global_parameters": ("name", MIGRATION),
@@ -52,7 +53,7 @@ def without_helpers(export: Mapping[str, Any]) -> dict[str, Any]:
         "exchanges": ("name", MOVER_EXCHANGE),
         "bindings": ("source", MOVER_EXCHANGE),
     }
-    return _without(export, prefixes)
+    return _without(_without(export, prefixes), {"global_parameters": ("name", POINTS_PARAMETER)})
 
 
 def without_conversion(export: Mapping[str, Any]) -> dict[str, Any]:

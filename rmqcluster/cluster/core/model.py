@@ -35,7 +35,7 @@ from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remarks import Blocker, Code, Hold, QueueNote
-from rmqcluster.cluster.core.risks import LastBackup, TlsState
+from rmqcluster.cluster.core.risks import BackupFacts, TlsState
 
 T = TypeVar("T")
 
@@ -131,7 +131,8 @@ class Announcement:
     accepted_damage: bool = False  # the operator has recently booted it with damaged files
     disk_health: DiskHealth | None = None
     stuck_queues: tuple[str, ...] = ()  # lease holder only: the labels of the first few stuck queues
-    last_backup: LastBackup | None = None  # lease holder only; also None if there was no backup
+    backups: BackupFacts | None = None  # lease holder only
+    notifies: bool | None = None  # whether its notifications have a receiver; None if unknown
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None if unknown
     links: LinkFindings | None = None  # None while it knows of nothing wrong with any link
     reaches: tuple[str, ...] | None = None  # as in its `LinkReport`; None if it measures no links

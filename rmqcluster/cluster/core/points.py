@@ -18,15 +18,18 @@ class GapKind(StrEnum):
 
     CLASSIC = auto()  # the messages of durable classic queues, which can never be read
     SERIES = auto()  # all messages, since the internals of this RabbitMQ are unknown
+    TOO_LARGE = auto()  # the messages of queues that do not fit into the local volume
     UNREADABLE = auto()  # the messages of queues that have failed to answer
     CONVERSION = auto()  # queues that are being converted
     DEFINITIONS = auto()  # rows to which other definitions refer
     TASKS = auto()  # the task database
+    OTHER_TABLES = auto()  # tables in that database that are not rmqcluster's
     DIRECTORY = auto()  # the cluster's directory
+    SETUP = auto()  # the files of a cluster that was set up by hand, and so has no such directory
 
 
 # These follow from how the cluster is set up. A point that has no others is as complete as a point can be.
-LASTING_GAPS = frozenset({GapKind.CLASSIC, GapKind.SERIES})
+LASTING_GAPS = frozenset({GapKind.CLASSIC, GapKind.SERIES, GapKind.OTHER_TABLES, GapKind.SETUP})
 
 
 class ObstacleKind(StrEnum):
@@ -84,5 +87,6 @@ class PointsRecord:
     since: float  # when the service first worked on this cluster
     last: LastPoint | None = None
     complete_at: float | None = None  # the time of the newest point that has only lasting gaps
+    messages_at: float | None = None  # that of the newest one with the messages of all quorum queues and streams
     obstacle: Obstacle | None = None
     is_cramped: bool = False  # the bound of the local volume has removed points before their time

@@ -67,6 +67,7 @@ class Identity:
     wanted_stamp: str | None = None  # the stamp of what it is configured to provision
     origin: str = ""  # the hashes of its settings and its definitions file (see `differences.py`)
     applications: str = ""  # the hashes of its other settings and its applications' accounts
+    notifies: bool | None = None  # whether its notifications have a receiver
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,7 @@
 """Records for risks: things that do no harm yet, but lead to an outage or a loss if nobody acts.
 
-Those are certificates that will expire, and overdue backups. `cluster/status/risks.py` finds them.
+Those are certificates that will expire, and backups that are overdue or incomplete.
+`cluster/status/risks.py` finds them.
 
 `TlsState` is what a member announces about its certificates, and `is_near_end` says when to warn that one will expire.
 """
@@ -8,7 +9,10 @@ Those are certificates that will expire, and overdue backups. `cluster/status/ri
 from dataclasses import dataclass
 from enum import StrEnum, auto
 
+from rmqcluster.cluster.core.points import Gap, PointsRecord
+
 DAY_SECONDS = 86400
+WEEK_DAYS = 7
 
 
 class RiskKind(StrEnum):
@@ -17,7 +21,11 @@ class RiskKind(StrEnum):
     CERTIFICATE = auto()
     CA = auto()
     PUBLIC_CERTIFICATE = auto()
-    BACKUP = auto()
+    BACKUP = auto()  # the last backup is too old
+    BACKUP_FAILURE = auto()  # the last backup has failed
+    POINTS = auto()  # restore points have stopped
+    POINT_GAPS = auto()  # they lack something that they should have
+    POINT_ROOM = auto()  # they are removed early, for lack of room
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,14 +38,39 @@ class Risk:
 
 
 @dataclass(frozen=True, slots=True)
-class LastBackup:
-    """The time of the last backup, as the lease holder announces it.
+class BackupFacts:
+    """What the brokers know of backups and restore points, as the lease holder announces it. Times are Unix seconds.
 
     It includes the lease holder's own limit, so that all readers agree on whether a backup is overdue.
     """
 
-    at: float  # Unix seconds
-    overdue_hours: int  # the age at which a backup is overdue; 0 means never
+    at: float | None = None  # of the last manual backup; None if there was none
+    messages_at: float | None = None  # of the last one with the messages of all queues
+    points: PointsRecord | None = None  # None without a backup service
+    overdue_hours: int = 0  # the age at which a backup is overdue; 0 means never
+    gap: Gap | None = None  # the classic queues' messages that the last manual backup lacks
+    failure: str = ""  # why the last unattended manual backup has failed; "" unless it has
+
+    @property
+    def newest_at(self) -> float | None:
+        """The time of the newest backup, or of the newest point that has left the cluster's hosts."""
+        points = self._remote_points
+        return _latest(self.at, points.last.at if points and points.last else None)
+
+    @property
+    def newest_messages_at(self) -> float | None:
+        """Like `newest_at`, among those that have the messages of all quorum queues and streams."""
+        points = self._remote_points
+        return _latest(self.messages_at, points.messages_at if points else None)
+
+    @property
+    def _remote_points(self) -> PointsRecord | None:
+        """The record of points, unless they are local: those must not hide that backups to another site have ended."""
+        return self.points if self.points and self.points.last and not self.points.last.is_local else None
+
+
+def _latest(*times: float | None) -> float | None:
+    return max((at for at in times if at is not None), default=None)
 
 
 WARNING_DAYS = {RiskKind.CERTIFICATE: 30, RiskKind.CA: 30, RiskKind.PUBLIC_CERTIFICATE: 14}

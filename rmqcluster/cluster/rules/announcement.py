@@ -84,6 +84,7 @@ def announcement(
         epoch_high=o.disk.epoch_high,
         management=identity.management,
         http=identity.http,
+        notifies=identity.notifies,
         state=decision.state,
         held=decision.held,
         wanted=o.wanted_stamp,

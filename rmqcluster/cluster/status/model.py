@@ -201,6 +201,41 @@ class OperationStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class PointGap:
+    """Something that a restore point lacks."""
+
+    kind: str  # a `GapKind`
+    queues: int
+    messages: int
+    text: str  # the object of "it lacks"
+
+
+@dataclass(frozen=True, slots=True)
+class PointStatus:
+    """The newest restore point."""
+
+    number: int
+    at: float  # Unix seconds
+    age_seconds: float
+    place: str  # the destination, or the host whose local volume has it
+    is_local: bool  # it would be lost with the site
+    gaps: tuple[PointGap, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class BackupStatus:
+    """What is known about backups and restore points. None means that there is no such thing."""
+
+    text: str  # the line of `status`
+    age_seconds: float | None  # of the newest backup, or point that is not local
+    messages_age_seconds: float | None  # of the newest one with the messages of all quorum queues and streams
+    every_seconds: float | None  # the backup service's interval
+    last_point: PointStatus | None
+    complete_point_age_seconds: float | None  # of the newest point that lacks nothing that could be saved
+    obstacle: str | None  # the `ObstacleKind` that has stopped the last attempt
+
+
+@dataclass(frozen=True, slots=True)
 class Status:
     """The verdict on a cluster, with its reasons and advice.
 
@@ -252,6 +287,8 @@ class Status:
     links: LinkFindings = field(default_factory=LinkFindings)
     claims: Claims = field(default_factory=Claims)
     progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
+    backups: BackupStatus | None = None
+    notifies: bool | None = None  # whether notifications have a receiver
 
     @property
     def exit_code(self) -> ExitCode:
@@ -300,6 +337,9 @@ class Status:
             "set_aside": self.links.aside,
             "clients": self.claims.as_json(),
             "progress": [asdict(work) | {"text": progress_line(work)} for work in self.progress],
+            "backups": self.backups and asdict(self.backups),
+            "risks": [{"kind": kind.value, "text": risk.text} for kind, risk in self.risks.items() if risk],
+            "notifies": self.notifies,
         }
 
 

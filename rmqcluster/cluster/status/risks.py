@@ -1,4 +1,4 @@
-"""The status check for risks: certificates that expire soon, and an overdue backup. They never change the verdict.
+"""The status check for risks: certificates that expire soon, and those of `backups.py`. They never change the verdict.
 
 A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
 next by itself, and what the operator should do. `summary.py` runs the checks.
@@ -7,13 +7,12 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 from collections.abc import Iterator
 
 from rmqcluster.base.amounts import quantity
-from rmqcluster.base.commands import Advice, Command
-from rmqcluster.cluster.core.risks import DAY_SECONDS, WARNING_DAYS, Risk, RiskKind
+from rmqcluster.cluster.core.risks import WARNING_DAYS, WEEK_DAYS, Risk, RiskKind
+from rmqcluster.cluster.status import backups
 from rmqcluster.cluster.status.expiry import affected
-from rmqcluster.cluster.status.format import duration, short_name
+from rmqcluster.cluster.status.format import short_name
 from rmqcluster.cluster.status.picture import Note, Picture
 
-WEEK_DAYS = 7
 # For each kind of certificate, what it is called and how to renew it.
 _WORDS = {
     RiskKind.CERTIFICATE: ("the certificate", "renew the certificates: see docs/tls.md"),
@@ -35,7 +34,7 @@ def judged(picture: Picture) -> dict[RiskKind, Risk | None]:
 
     A kind that cannot be judged now is left out.
     """
-    return dict((*_certificates(picture), *_backup(picture)))
+    return dict((*_certificates(picture), *backups.risks(picture)))
 
 
 def _certificates(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
@@ -56,30 +55,3 @@ def _certificates(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
             yield kind, Risk(text, advice, 1 if days < WEEK_DAYS else WEEK_DAYS)
         elif all_announced and all(tls.is_expiring(kind) is False for tls in tls_states.values()):
             yield kind, None
-
-
-def _backup(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
-    """Yield the risk of an overdue backup, or None if it is not overdue. Yields nothing if no backup is known.
-
-    The lease holder's last write to Redis stands in for the current time. In the first week, the reminder is daily.
-    """
-    store = picture.sources.store
-    lease_holder = picture.coordinator
-    if (
-        store is None
-        or lease_holder is None
-        or lease_holder.last_backup is None
-        or lease_holder.node not in store.written
-    ):
-        return
-    age_seconds = store.written[lease_holder.node] - lease_holder.last_backup.at
-    late_seconds = age_seconds - lease_holder.last_backup.overdue_hours * 3600
-    if late_seconds <= 0 or not lease_holder.last_backup.overdue_hours:
-        yield RiskKind.BACKUP, None
-        return
-    advice = Advice(
-        "unless backups are meant to be rarer (RMQCLUSTER_BACKUP_OVERDUE_HOURS), see why they fail: ",
-        Command("backup FILE"),
-    )
-    reminder_days = 1 if late_seconds < WEEK_DAYS * DAY_SECONDS else WEEK_DAYS
-    yield RiskKind.BACKUP, Risk(f"the last backup is {duration(age_seconds)} old", advice, reminder_days)

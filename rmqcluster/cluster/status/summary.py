@@ -14,6 +14,7 @@ from rmqcluster.cluster.core.records import Moved
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.cluster.status import (
     absence,
+    backups,
     checks,
     disks,
     expiry,
@@ -145,6 +146,7 @@ def summarise(sources: Sources) -> Status:
     problems = [note for note in notes if not note.harmless] or list(operations.uninspected(picture))
     verdict = _verdict(picture, bool(problems))
     notes += single_copies.notes(picture, verdict is Verdict.HEALTHY)
+    notes += backups.notes(picture, verdict is Verdict.HEALTHY)
     claims = claims_of(picture)
     record = store.record if store else None
     advising = sorted((*notes, *problems, *_unexplained(notes, problems)), key=lambda note: note.is_last_resort)
@@ -186,6 +188,8 @@ def summarise(sources: Sources) -> Status:
         inspected_seconds=picture.inspected_seconds,
         alarms=picture.alarms,
         risks=risks.judged(picture),
+        backups=backups.described(picture),
+        notifies=picture.coordinator.notifies if picture.coordinator else None,
         lacking=lacking(picture),
         not_whole=_not_whole(picture, verdict, problems),
         change=shown(picture.change.text) if picture.change else None,

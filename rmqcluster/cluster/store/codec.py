@@ -23,6 +23,7 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.model import Announcement, ChangeNote, Claim, Lease, NameOwner, Record
 from rmqcluster.cluster.core.operations import Operation
+from rmqcluster.cluster.core.points import PointsRecord
 from rmqcluster.cluster.core.remarks import parts_of
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malformed, Part, maybe, number, seconds
@@ -37,7 +38,9 @@ _CONSTANT_FIELDS: dict[type, dict[str, object]] = {
 }
 
 Plain = int | float | str | list[Any]  # stored in the field `value`
-Signed = Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operation | WorkloadReport | Plain
+Signed = (
+    Announcement | ChangeNote | Claim | Record | Lease | NameOwner | Operation | PointsRecord | WorkloadReport | Plain
+)
 
 
 class Foreign(Malformed):

@@ -28,11 +28,12 @@ from rmqcluster.cluster.core.model import (
     View,
 )
 from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointsRecord
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import MemberCount, OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remarks import QueueNote, RemarkPart, read_blocker, read_hold, read_note
-from rmqcluster.cluster.core.risks import LastBackup, TlsState
+from rmqcluster.cluster.core.risks import BackupFacts, TlsState
 
 NAMES_LIMIT = 256  # the most node names that are read: a cluster's members, with room for other nodes
 NUMBER_LIMIT = 10**12  # the highest epoch or sequence number; Lua counts exactly up to here
@@ -192,7 +193,8 @@ def _short_texts(value: Any) -> tuple[str, ...]:
 
 
 _each_short_text = each(partial(text, characters=_SHORT_CHARACTERS))
-_remarks = each(partial(text, characters=REMARK_LIMIT), REMARKS_LIMIT)
+remark = partial(text, characters=REMARK_LIMIT)
+_remarks = each(remark, REMARKS_LIMIT)
 remark_parts = each(record(RemarkPart, {word: "kind", text: "text"}))
 _member_count = record(MemberCount, {node: "node", number: "messages"})
 _single_copies = record(
@@ -228,6 +230,25 @@ progress_list = each(
         {node: "node", word: "kind", amount: "done worked_seconds idle_seconds", maybe(amount): "total seconds_left"},
     )
 )
+_gap = record(Gap, {word: "kind", remark: "detail", amount: "queues messages"})
+points = record(
+    PointsRecord,
+    {word: "host instance", seconds: "every_seconds renewed_at since"},
+    {
+        record(
+            LastPoint,
+            {number: "number", seconds: "at", remark: "place", flag: "is_local", each(_gap, REMARKS_LIMIT): "gaps"},
+        ): "last",
+        seconds: "complete_at messages_at",
+        record(Obstacle, {word: "kind", remark: "detail"}): "obstacle",
+        flag: "is_cramped",
+    },
+)
+_backups = record(
+    BackupFacts,
+    {number: "overdue_hours"},
+    {seconds: "at messages_at", points: "points", _gap: "gap", remark: "failure"},
+)
 _ANNOUNCEMENT = record(
     _build_announcement,
     {
@@ -245,7 +266,7 @@ _ANNOUNCEMENT = record(
         maybe(record(View, {nodes: "members running", _short_texts: "alarms"})): "view",
     },
     {
-        flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before",
+        flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before notifies",
         text: "trouble held_kind origin applications damage pending_version release",
         record(DiskHealth, {word: "state", text: "path error"}, {word: "shortage"}): "disk_health",
         word: "seen_cluster_id",
@@ -260,7 +281,7 @@ _ANNOUNCEMENT = record(
         login_checks: "logins",
         link_findings: "links",
         each(node): "reaches",
-        record(LastBackup, {seconds: "at", number: "overdue_hours"}): "last_backup",
+        _backups: "backups",
         _single_copies: "single_copies",
         each(record(OnlyCopies, {node: "node", number: "count", _short_texts: "labels"})): "only_copies",
         _plugin_data: "plugin_data",

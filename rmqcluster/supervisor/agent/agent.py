@@ -30,7 +30,7 @@ from rmqcluster.cluster.core.queues import notes as queue_notes
 from rmqcluster.cluster.core.queues import plugin_data, single_copies
 from rmqcluster.cluster.core.records import Identity, Snapshot
 from rmqcluster.cluster.core.remarks import QueueNote
-from rmqcluster.cluster.core.risks import LastBackup, TlsState
+from rmqcluster.cluster.core.risks import BackupFacts, TlsState
 from rmqcluster.cluster.rules import announcement as announcing
 from rmqcluster.cluster.rules.engine import Rule, decide
 from rmqcluster.cluster.rules.failing_disk import disk_unusable
@@ -68,7 +68,7 @@ class Agent:
         self._diagnoses: tuple[repairs.Diagnosis, ...] = ()
         self._single_copies: single_copies.SingleCopies | None = None
         self._stuck_queues: tuple[str, ...] = ()
-        self._last_backup: LastBackup | None = None
+        self._backups: BackupFacts | None = None
         self._copies = CopyTracker()
         self._disk_news = DiskNews()
         self._link_news = LinkNews()
@@ -283,7 +283,7 @@ class Agent:
                 single_copies=self._single_copies,
                 plugin_data=self._plugin_data,
                 stuck_queues=self._stuck_queues,
-                last_backup=self._last_backup,
+                backups=self._backups,
             )
         if self.snapshot is not None:
             announcement = announcing.with_standing_blockers(observation, announcement, self.snapshot.said)
@@ -331,10 +331,8 @@ class Agent:
             )
             self._diagnoses = repairs.diagnose(observation.queues)
             self._stuck_queues = queue_notes.stuck_labels(observation.queues)
-            backup_at = observation.queues.backup_at
-            self._last_backup = (
-                None if backup_at is None else LastBackup(backup_at, observation.policy.backup_overdue_hours)
-            )
+            backups = observation.queues.backups
+            self._backups = backups and replace(backups, overdue_hours=observation.policy.backup_overdue_hours)
             self._single_copies = single_copies.count(observation.queues, self._single_copies)
             self._plugin_data = plugin_data.announced(observation.queues.plugin_data)
         return self._conversions.notes(observation, (*repairs.notes(observation, self._diagnoses), *self._queue_notes))

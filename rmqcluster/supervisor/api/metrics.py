@@ -12,12 +12,14 @@ from rmqcluster import __version__
 from rmqcluster.cluster.core.disk import DiskState
 from rmqcluster.cluster.core.links import Link
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
+from rmqcluster.cluster.core.points import GapKind
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.facts import leaderless, short, stalled
 from rmqcluster.cluster.core.records import SET_ASIDE, Counted, Snapshot
 from rmqcluster.cluster.core.risks import WARNING_DAYS
 from rmqcluster.cluster.core.workload.report import WarningKind, WorkloadReport
-from rmqcluster.cluster.status.model import MemberStatus, Status, Verdict
+from rmqcluster.cluster.status.backups import POINT_RISKS
+from rmqcluster.cluster.status.model import BackupStatus, MemberStatus, PointStatus, Status, Verdict
 from rmqcluster.cluster.status.warnings import gaps
 from rmqcluster.supervisor.api.exposition import Samples, Scrape, Value
 
@@ -75,8 +77,26 @@ def _expiring(status: Status) -> Samples:
 
 
 def _backup_age(o: Observation) -> Value:
-    backup_at = None if o.queues is None else o.queues.backup_at
+    backup_at = o.queues.backups.newest_at if o.queues is not None and o.queues.backups is not None else None
     return None if backup_at is None else max(0.0, datetime.now(UTC).timestamp() - backup_at)
+
+
+def _of_backups(read: Callable[[BackupStatus], Value]) -> ReadOfCluster:
+    return lambda status, _: None if status.backups is None else read(status.backups)
+
+
+def _of_last_point(read: Callable[[PointStatus], Value]) -> ReadOfCluster:
+    return _of_backups(lambda backups: None if backups.last_point is None else read(backups.last_point))
+
+
+def _point_gaps(status: Status) -> Samples:
+    """Return, for each kind of gap, whether the last restore point has one."""
+    point = status.backups.last_point if status.backups else None
+    return {(kind,): any(gap.kind == kind for gap in point.gaps) for kind in GapKind} if point else {}
+
+
+def _point_risks(status: Status) -> Samples:
+    return {(kind,): status.risks[kind] is not None for kind in POINT_RISKS if kind in status.risks}
 
 
 def _counted(counter: Counted) -> Read:
@@ -194,6 +214,19 @@ OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
      lambda status, _: None if status.single_copies is None else status.single_copies.queues),
     ("rmqcluster_queues_single_copy_messages", "Their messages, ready or unacknowledged; unknown while one is down.",
      _single_copy_messages),
+    ("rmqcluster_backup_messages_age_seconds", "Since the last backup or remote restore point with all messages.",
+     _of_backups(lambda backups: backups.messages_age_seconds)),
+    ("rmqcluster_restore_point_age_seconds", "Since the last restore point.",
+     _of_last_point(lambda point: point.age_seconds)),
+    ("rmqcluster_restore_point_complete_age_seconds", "Since the last one with all that can be saved.",
+     _of_backups(lambda backups: backups.complete_point_age_seconds)),
+    ("rmqcluster_restore_point_local", "Is the last one only on a local volume?",
+     _of_last_point(lambda point: point.is_local)),
+)
+# Metrics about restore points, which have the label `kind`.
+OF_POINTS: tuple[tuple[str, str, tuple[str, ...], Callable[[Status], Samples]], ...] = (
+    ("rmqcluster_restore_point_gaps", "Does the last restore point lack that?", ("kind",), _point_gaps),
+    ("rmqcluster_restore_point_risks", "Does the status warn of that?", ("kind",), _point_risks),
 )
 # Metrics without labels that only a supervisor can report.
 SINGLE: tuple[tuple[str, str, Read], ...] = (
@@ -220,7 +253,7 @@ SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_queues_stuck",
      "Queues that have a leader and confirm nothing; reported by the lease holder.", _as_lease_holder(_stalled)),
     ("rmqcluster_backup_age_seconds",
-     "Since the last backup, if there was one; reported by the lease holder.", _as_lease_holder(_backup_age)),
+     "Since the last backup or remote restore point; reported by the lease holder.", _as_lease_holder(_backup_age)),
 )
 # Metrics from the report on the workload's warnings. The third column has the names of the labels.
 OF_WORKLOAD: tuple[tuple[str, str, tuple[str, ...], Callable[[WorkloadReport | None], Samples]], ...] = (
@@ -286,6 +319,8 @@ def metrics_text(status: Status | None, snapshot: Snapshot | None, tick_age_seco
         scrape.with_labels(*DISKS, _disks(status))
         scrape.with_labels(*LINK_FAULTS, _link_faults(status))
         scrape.with_labels(*EXPIRING, _expiring(status))
+        for name, help_text, labels, read_points in OF_POINTS:
+            scrape.with_labels(name, help_text, labels, read_points(status))
         for name, help_text, labels, read_workload in OF_WORKLOAD:
             scrape.with_labels(name, help_text, labels, read_workload(status.workload))
     if status is not None and snapshot is not None:

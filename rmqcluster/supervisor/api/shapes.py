@@ -12,9 +12,10 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
 from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.risks import RiskKind
 from rmqcluster.cluster.core.task_health import TaskState
 from rmqcluster.cluster.core.workload.report import Client, Subject, Unchecked, WarningKind
-from rmqcluster.cluster.status.model import MemberStatus, OperationStatus, ProxyCount, Verdict
+from rmqcluster.cluster.status.model import BackupStatus, MemberStatus, OperationStatus, ProxyCount, Verdict
 from rmqcluster.cluster.status.queue_problems import Problem
 
 
@@ -77,6 +78,9 @@ STATUS = {
     "set_aside": str | None,
     "clients": {"served_by": [str], "unconfirmed_logins": [str], "unconfirmed_links": [str]},
     "progress": [{**WorkProgress.__annotations__, "text": str}],
+    "backups": BackupStatus | None,
+    "risks": [{"kind": RiskKind, "text": str}],
+    "notifies": bool | None,
 }
 HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}

@@ -29,6 +29,10 @@ _RISK_TITLES = {
     RiskKind.CA: "CA expires",
     RiskKind.PUBLIC_CERTIFICATE: "public certificate expires",
     RiskKind.BACKUP: "backup overdue",
+    RiskKind.BACKUP_FAILURE: "backup failed",
+    RiskKind.POINTS: "restore points have stopped",
+    RiskKind.POINT_GAPS: "restore points are incomplete",
+    RiskKind.POINT_ROOM: "restore points lack room",
 }
 # Matches each character that a chat would act on: the start of a tag, a code fence, an entity or a mention, and the
 # colon of a URL.

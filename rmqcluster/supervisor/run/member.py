@@ -475,6 +475,7 @@ def _identity(site: Site, provisioner: Provisioner) -> Identity:
         wanted_stamp=provisioner.stamp,
         origin=provisioner.origin,
         applications=provisioner.applications,
+        notifies=bool(settings.notify_url),
     )
 
 

@@ -45,6 +45,9 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
         "set_aside",
         "clients",
         "progress",
+        "backups",
+        "risks",
+        "notifies",
     ]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
@@ -79,6 +82,9 @@ def test_healthy_document() -> None:
         "link_faults": [],
         "set_aside": None,
         "progress": [],
+        "backups": None,
+        "risks": [],
+        "notifies": None,
         "clients": {"served_by": [A, B, C], "unconfirmed_logins": [], "unconfirmed_links": []},
     }
     assert isinstance(rows, list)

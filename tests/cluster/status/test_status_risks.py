@@ -7,7 +7,7 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.cluster.core.model import Policy
-from rmqcluster.cluster.core.risks import LastBackup, RiskKind, TlsState, is_near_end
+from rmqcluster.cluster.core.risks import BackupFacts, RiskKind, TlsState, is_near_end
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.store import fields
 from rmqcluster.operate import doctor_checks, status_sources
@@ -66,10 +66,10 @@ def test_an_absent_member_or_an_unreadable_file_is_no_renewal():
     [(26, 26, None), (27, 26, 1), (200, 26, 7), (168, 170, None), (9999, 0, None), (-5, 26, None)],
 )
 def test_an_overdue_backup_is_a_warning_that_degrades_nothing(age_hours, overdue_hours, reminder_days):
-    report = status(announcing(last_backup=LastBackup(NOW - age_hours * HOUR, overdue_hours)))
+    report = status(announcing(backups=BackupFacts(NOW - age_hours * HOUR, overdue_hours=overdue_hours)))
     risk = report.risks[RiskKind.BACKUP]
     assert (report.verdict, risk and risk.reminder_days) == (Verdict.HEALTHY, reminder_days)
-    assert [finding.level for finding in doctor_checks.cluster(report)] == ["warn"] * bool(reminder_days)
+    assert [finding.level for finding in doctor_checks.cluster(report)] == ["warn"] * bool(reminder_days) + ["ok"]
 
 
 @pytest.mark.parametrize(

@@ -233,9 +233,11 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
     #{members => Members, running => Running, provisioned => Provisioned,
         version => list_to_binary(rabbit_misc:version()),
         drained => [Member || Member <- Running, rabbit_maintenance:is_being_drained_local_read(Member)],
-        backup_at => case catch proplists:get_value(<<"at">>,
-            rabbit_runtime_parameters:value_global(rmqcluster_backup)) of
-            BackupAt when is_integer(BackupAt), BackupAt >= 0, BackupAt < 1.0e11 -> BackupAt; _ -> null end,
+        backup => case catch iolist_to_binary(rabbit_json:encode(
+            rabbit_runtime_parameters:value_global(rmqcluster_backup))) of
+            Backup when is_binary(Backup), byte_size(Backup) < 16384 -> Backup; _ -> <<>> end,
+        points => case catch rabbit_runtime_parameters:value_global(rmqcluster_points) of
+            Points when is_binary(Points), byte_size(Points) < 16384 -> Points; _ -> <<>> end,
         without_type_choice => [Node || {Node, {ok, {error, not_found}}} <- lists:zip(Asked, Interceptors)],
         on_purpose => OnPurpose, migration => Migration,
         plugins => ReadPlugins([Node || {Node, _, _, _, _} <- SecondRound]),

@@ -1,0 +1,220 @@
+"""What the status says about backups and restore points: their ages, what they lack, and the risks. Pure.
+
+The lease holder's last write to Redis stands in for the current time. Lateness is measured only up to its last
+inspection, since the backup service may have made a point afterwards.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from rmqcluster.base.amounts import quantity
+from rmqcluster.base.commands import CONVERT, STATUS, UP, Advice, Command
+from rmqcluster.base.steps import steps
+from rmqcluster.cluster.core.points import RENEW_SECONDS, Gap, GapKind, ObstacleKind, PointsRecord
+from rmqcluster.cluster.core.risks import DAY_SECONDS, WEEK_DAYS, BackupFacts, Risk, RiskKind
+from rmqcluster.cluster.status.format import duration
+from rmqcluster.cluster.status.model import BackupStatus, PointGap, PointStatus
+from rmqcluster.cluster.status.picture import Note, Picture
+
+# How late a point or the service's record may be. This allows for another host's taking over, and for an election.
+LATE_SECONDS = 180.0
+SILENT_SECONDS = 3 * RENEW_SECONDS  # a record that is older says nothing about the cause of a delay
+POINT_RISKS = (RiskKind.POINTS, RiskKind.POINT_GAPS, RiskKind.POINT_ROOM)
+_LOG = Command("logs backup")
+_READ_LOG = Advice("see the backup service's log: ", _LOG)
+_MORE_ROOM = Advice("set BACKUP_TO, or raise BACKUP_LOCAL_LIMIT, and: ", UP)
+# For each obstacle, the cause and its remedy.
+_OBSTACLES: dict[str, tuple[str, str]] = {
+    ObstacleKind.BLANK: ("the cluster is not provisioned yet", Advice("see what it waits for: ", Command("explain"))),
+    ObstacleKind.FOREIGN: (
+        "the destination has the points of another cluster",
+        Advice("restore that cluster (docs/backup.md), or set BACKUP_TO to a place of this cluster's own, and: ", UP),
+    ),
+    ObstacleKind.RESTORING: (
+        "a restore has not ended",
+        "wait for the restore. If it was interrupted, repeat it, or give it up with its option --abandon",
+    ),
+    ObstacleKind.DESTINATION: (
+        "the destination fails",
+        Advice("repair the destination or make room there. If BACKUP_TO or its login is wrong, correct it, and: ", UP),
+    ),
+    ObstacleKind.BROKERS: ("the brokers cannot be read", _READ_LOG),
+}
+_OTHER_OBSTACLE = ("the backup service fails", _READ_LOG)
+_GAP_REMEDIES: dict[str, str] = {
+    GapKind.TOO_LARGE: _MORE_ROOM,
+    GapKind.UNREADABLE: Advice("see what is wrong with those queues: ", Command("queues")),
+    GapKind.CONVERSION: Advice("wait for the conversion, or finish it if it was interrupted: ", CONVERT),
+    GapKind.TASKS: Advice("repair the task database, as this advises: ", STATUS),
+    GapKind.DIRECTORY: Advice("give the backup service the cluster's directory: ", UP),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Reading:
+    """The lease holder's facts, with the current time and the time at which it has read them."""
+
+    facts: BackupFacts
+    now: float
+    read_at: float
+
+    def age(self, at: float | None) -> float | None:
+        return None if at is None else round(max(0.0, self.now - at), 1)
+
+    def is_late(self, record: PointsRecord, at: float | None) -> bool:
+        """Tell whether the point after the one of this time is overdue."""
+        return self.read_at - (record.since if at is None else at) > record.every_seconds + LATE_SECONDS
+
+
+def _reading(picture: Picture) -> _Reading | None:
+    store, holder = picture.sources.store, picture.coordinator
+    if store is None or holder is None or holder.backups is None or holder.node not in store.written:
+        return None
+    now = store.written[holder.node]
+    return _Reading(holder.backups, now, now - (holder.inspected_seconds or 0))
+
+
+def gap_words(gap: Gap) -> str:
+    """Name what a point lacks, as the object of "it lacks"."""
+    subjects: dict[str, str] = {
+        GapKind.CLASSIC: f"{quantity(gap.messages, 'message')} of {quantity(gap.queues, 'classic queue')}",
+        GapKind.SERIES: "all messages",
+        GapKind.TOO_LARGE: f"the messages of {quantity(gap.queues, 'queue')} too large for the local volume",
+        GapKind.UNREADABLE: f"the messages of {quantity(gap.queues, 'unreadable queue')}",
+        GapKind.CONVERSION: "the queues that are being converted",
+        GapKind.DEFINITIONS: "some definitions",
+        GapKind.TASKS: "the task database",
+        GapKind.OTHER_TABLES: "the task database's other tables",
+        GapKind.SETUP: "the hosts' settings and certificates",
+        GapKind.DIRECTORY: "the cluster's directory",
+    }
+    return subjects.get(gap.kind, gap.kind) + (f" ({gap.detail})" if gap.detail else "")
+
+
+def described(picture: Picture) -> BackupStatus | None:
+    """Return what is known about backups and restore points, or None if the lease holder does not say."""
+    reading = _reading(picture)
+    if reading is None:
+        return None
+    facts = reading.facts
+    record = facts.points
+    point = None
+    if record and (last := record.last):
+        gaps = tuple(PointGap(gap.kind, gap.queues, gap.messages, gap_words(gap)) for gap in last.gaps)
+        point = PointStatus(last.number, last.at, reading.age(last.at) or 0.0, last.place, last.is_local, gaps)
+    return BackupStatus(
+        _summary(reading, point),
+        age_seconds=reading.age(facts.newest_at),
+        messages_age_seconds=reading.age(facts.newest_messages_at),
+        every_seconds=record.every_seconds if record else None,
+        last_point=point,
+        complete_point_age_seconds=reading.age(record.complete_at) if record else None,
+        obstacle=record.obstacle.kind if record and record.obstacle else None,
+    )
+
+
+def _summary(reading: _Reading, point: PointStatus | None) -> str:
+    """Return the one line on the newest restore point or, without a backup service, on the newest backup."""
+    facts = reading.facts
+    if point is not None:
+        place = f"only on host {point.place}, so a lost site is not covered" if point.is_local else f"in {point.place}"
+        lacking = f"; it lacks {', and '.join(gap.text for gap in point.gaps)}" if point.gaps else ""
+        return f"last restore point {duration(point.age_seconds)} ago, {place}{lacking}"
+    if facts.points is not None:
+        cause = f": {_cause(reading, facts.points)[0]}" if facts.points.obstacle else ""
+        return f"no restore point yet{cause}"
+    if facts.at is None:
+        return "no backup exists: see docs/backup.md"
+    line = f"last backup {duration(reading.now - facts.at)} ago"
+    if facts.messages_at is None:
+        return f"{line}; no backup has all messages"
+    return line + (f"; it lacks {gap_words(facts.gap)}" if facts.gap else "")
+
+
+def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
+    """Report the newest backup or point and, while nothing else is wrong, that notifications have no receiver."""
+    if backups := described(picture):
+        yield Note(backups.text, harmless=True)
+    if is_healthy and picture.coordinator is not None and picture.coordinator.notifies is False:
+        yield Note("notifications have no receiver: set RMQCLUSTER_NOTIFY_URL", harmless=True)
+
+
+def risks(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
+    """Yield each kind of risk to backups that can be judged now, with None if all is well."""
+    reading = _reading(picture)
+    if reading is None:
+        return
+    if reading.facts.newest_at is not None:
+        yield RiskKind.BACKUP, _overdue(reading, reading.facts.newest_at)
+    yield RiskKind.BACKUP_FAILURE, _failed(reading.facts)
+    record = reading.facts.points
+    if record is None:
+        yield from dict.fromkeys(POINT_RISKS).items()
+        return
+    stopped = _stopped(reading, record)
+    yield RiskKind.POINTS, stopped
+    if stopped is None:  # What an old point lacks says nothing about today.
+        yield RiskKind.POINT_GAPS, _incomplete(reading, record)
+    yield RiskKind.POINT_ROOM, _cramped(record)
+
+
+def _overdue(reading: _Reading, newest_at: float) -> Risk | None:
+    """Judge the age of the newest messages or, if no backup has any, that of the newest backup."""
+    facts = reading.facts
+    at = newest_at if facts.newest_messages_at is None else facts.newest_messages_at
+    late_seconds = reading.now - at - facts.overdue_hours * 3600
+    if late_seconds <= 0 or not facts.overdue_hours:
+        return None
+    advice = Advice(
+        "unless backups are meant to be rarer (RMQCLUSTER_BACKUP_OVERDUE_HOURS), see why they fail: ",
+        Command("backup FILE"),
+    )
+    subject = "the last backup" if at == newest_at else "the last backup with all messages"
+    return Risk(f"{subject} is {duration(reading.now - at)} old", advice, _reminder_days(late_seconds))
+
+
+def _failed(facts: BackupFacts) -> Risk | None:
+    advice = Advice("remove the cause, and repeat it: ", Command("backup FILE"))
+    return Risk(f"the last backup has failed: {facts.failure}", advice, 1) if facts.failure else None
+
+
+def _stopped(reading: _Reading, record: PointsRecord) -> Risk | None:
+    last_at = record.last.at if record.last else None
+    if not reading.is_late(record, last_at) and reading.read_at - record.renewed_at <= LATE_SECONDS:
+        return None
+    seconds = reading.now - (record.since if last_at is None else last_at)
+    cause, remedy = _cause(reading, record)
+    return Risk(f"no restore point for {duration(seconds)}: {cause}", remedy, _reminder_days(seconds))
+
+
+def _cause(reading: _Reading, record: PointsRecord) -> tuple[str, str]:
+    """Return why no point arrives, and the remedy."""
+    if reading.read_at - record.renewed_at > SILENT_SECONDS:
+        silence = duration(reading.now - record.renewed_at)
+        remedy = steps(_READ_LOG, Advice("start the backup service: ", UP))
+        return f"the backup service, last on host {record.host}, has been silent for {silence}", remedy
+    if record.obstacle is None:
+        remedy = Advice("wait for a large backlog to be saved, or use a faster destination. See: ", _LOG)
+        return "the next one is still being made", remedy
+    cause, advice = _OBSTACLES.get(record.obstacle.kind, _OTHER_OBSTACLE)
+    return cause + (f" ({record.obstacle.detail})" if record.obstacle.detail else ""), advice
+
+
+def _incomplete(reading: _Reading, record: PointsRecord) -> Risk | None:
+    gaps = [gap for gap in record.last.gaps if not gap.is_lasting] if record.last else []
+    if not gaps or not reading.is_late(record, record.complete_at):
+        return None
+    seconds = reading.now - (record.since if record.complete_at is None else record.complete_at)
+    text = f"restore points have lacked {', and '.join(map(gap_words, gaps))} for {duration(seconds)}"
+    return Risk(text, _GAP_REMEDIES.get(gaps[0].kind, _READ_LOG), _reminder_days(seconds))
+
+
+def _cramped(record: PointsRecord) -> Risk | None:
+    if not record.is_cramped:
+        return None
+    return Risk("restore points are removed before their time, because the local volume is full", _MORE_ROOM, WEEK_DAYS)
+
+
+def _reminder_days(seconds: float) -> int:
+    """Return how often to remind of a risk that has lasted so long: daily in the first week, and then weekly."""
+    return 1 if seconds < WEEK_DAYS * DAY_SECONDS else WEEK_DAYS
