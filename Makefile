@@ -145,6 +145,7 @@ test: setup ## also the main paths on real servers (TESTS=tests/cluster/core for
 	@$(COMPILED_PYTEST) $(or $(TESTS),-m 'not slow$(if $(call is_on,$(FULL)),, and not ci)' --exitfirst --durations=15 $(IN_PARALLEL))
 
 test-slow: setup ## what make test FULL=1 leaves out: more schedules, and variants that take long and rarely break
+	@scripts/setup.sh storage
 	@$(PYTHON) -m pytest -m slow
 
 test-smoke: setup ## one upgrade, switch to TLS, rotation, conversion and restore on three members
@@ -174,12 +175,12 @@ RUN_SUITES = $(PYTHON) -m tests.suites $(foreach name,$(ONLY),'$(name)') $(if $(
 	$(if $(call is_on,$(FIX)),--fix)
 
 test-release: setup ## what a release has to pass, as root; goes on where it stopped, also after a fix (FIX=1 ONLY=subject; SKIP_CI=1; JOBS=1; others as for test-all)
-	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix hosts)
+	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix hosts storage)
 	@$(PYTHON) -m compileall -q rmqcluster
 	@$(RUN_SUITES) --release --jobs '$(or $(JOBS),2)'
 
 test-all: setup ## every suite, for hours, as root; goes on where it stopped (MINUTES=60, oldest result first; LIST=1 only reports; ONLY=swarm, a job or a path; SKIP_STALE=1; OPT_IN=1; JOBS=2)
-	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix hosts && RABBITMQ=3.10 scripts/setup.sh packages)
+	@$(if $(call is_on,$(LIST)),,scripts/setup.sh page swarm matrix hosts storage && RABBITMQ=3.10 scripts/setup.sh packages)
 	@$(RUN_SUITES) $(if $(JOBS),--jobs '$(JOBS)') $(if $(call is_on,$(OPT_IN)),--opt-in)
 
 chaos: setup ## random faults under load for MINUTES=10; exit 1 on a lost message (TARGET=demo|swarm SEED= TASKS=1)

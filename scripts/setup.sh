@@ -11,6 +11,7 @@
 #   setup.sh matrix     as without a word, and what reads and serves the cluster in the failure matrix: Prometheus, PgBouncer
 #   setup.sh swarm      as without a word, and what real Swarm hosts on this machine take: an engine, debootstrap, …
 #   setup.sh hosts      as without a word, and what test hosts with a real systemd and sshd take
+#   setup.sh storage    as without a word, and an sshd to which the tests send restore points
 #   setup.sh packages swarm   the Debian packages of both
 # Services of the packages are never started, and services that run are never stopped.
 set -euo pipefail
@@ -28,6 +29,7 @@ declare -Ar SERVICES=(
   [prometheus]=prometheus
   [haproxy]=haproxy
   [pgbouncer]=pgbouncer
+  [openssh-server]=ssh
   [docker-registry]=docker-registry
   [docker.io]="docker.service docker.socket containerd.service"
 )
@@ -96,7 +98,10 @@ matrix_packages() {
   PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null || echo pgbouncer
 }
 
-needs_servers() { [[ ! $what =~ ^(client|tools|docs|lint)$ || -n $swarm$matrix$hosts ]]; }
+# The tests get MinIO themselves (tests/support/storage_servers.py).
+storage_packages() { PATH=$PATH:/usr/sbin command -v sshd >/dev/null || echo openssh-server; }
+
+needs_servers() { [[ ! $what =~ ^(client|tools|docs|lint)$ || -n $swarm$matrix$hosts$storage ]]; }
 
 wanted_packages() {
   ! needs_servers || ! needs_debians_broker || echo rabbitmq-server
@@ -108,6 +113,7 @@ wanted_packages() {
   [[ -z $swarm ]] || swarm_packages
   [[ -z $matrix ]] || matrix_packages
   [[ -z $hosts ]] || hosts_packages
+  [[ -z $storage ]] || storage_packages
 }
 
 venv_works() {
@@ -171,7 +177,7 @@ install_packages() {
   if ((EUID != 0)) && ! needs_servers; then
     die "missing Debian packages: ${wanted[*]}. Type:  sudo apt-get install ${wanted[*]}"
   fi
-  ((EUID == 0)) || die "missing Debian packages: ${wanted[*]}. Type:  sudo RABBITMQ=${RABBITMQ:-auto} $PWD/scripts/setup.sh packages${swarm:+ swarm}${matrix:+ matrix}${hosts:+ hosts}"
+  ((EUID == 0)) || die "missing Debian packages: ${wanted[*]}. Type:  sudo RABBITMQ=${RABBITMQ:-auto} $PWD/scripts/setup.sh packages${swarm:+ swarm}${matrix:+ matrix}${hosts:+ hosts}${storage:+ storage}"
   (
     flock -w "$LOCK_WAIT_SECONDS" 9 || die "another set-up is running for ${LOCK_WAIT_SECONDS} s"
     say "installing ${wanted[*]} (their services stay off)"
@@ -255,14 +261,15 @@ install_demo() {
   stamp_of build >>"$STAMP"
 }
 
-what=all swarm='' matrix='' hosts=''
+what=all swarm='' matrix='' hosts='' storage=''
 for word in "$@"; do
   case "$word" in
     packages | client | demo | tools | docs | lint | page) what=$word ;;
     swarm) swarm=yes ;;
     matrix) matrix=yes ;;
     hosts) hosts=yes ;;
-    *) die "usage: setup.sh [client | demo | tools | docs | lint | page | packages] [swarm] [matrix] [hosts]" 64 ;;
+    storage) storage=yes ;;
+    *) die "usage: setup.sh [client | demo | tools | docs | lint | page | packages] [swarm] [matrix] [hosts] [storage]" 64 ;;
   esac
 done
 

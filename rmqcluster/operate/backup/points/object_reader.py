@@ -12,8 +12,8 @@ from rmqcluster.deploy.backups.keys import Key
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.points import deltas
 from rmqcluster.operate.backup.points.manifests import Document
-from rmqcluster.operate.backup.points.objects import Damaged, Stored, unsealed
-from rmqcluster.operate.backup.points.storage import ReadableStorage
+from rmqcluster.operate.backup.points.objects import LABEL, Damaged, Stored, unsealed
+from rmqcluster.operate.backup.points.storage import ReadableStorage, StorageFailed
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -27,9 +27,25 @@ class ObjectReader:
         self.storage = storage
         self.key = key
 
+    def get(self, name: str) -> bytes | None:
+        """Return an object's encrypted bytes, or None if it is missing.
+
+        A bad sector, or a server that has found damage itself, gives an error. It counts as damage if the storage
+        serves another object in between two such errors. Otherwise one object could stop all points for good.
+        """
+        try:
+            return self.storage.get(name)
+        except StorageFailed:
+            self.storage.get(LABEL)
+        try:
+            return self.storage.get(name)
+        except StorageFailed as error:
+            self.storage.get(LABEL)
+            raise Damaged(self.storage, name, f"cannot be read, unlike other objects there ({error})") from error
+
     def fetch(self, stored: Stored) -> bytes:
         """Return an object's encrypted bytes."""
-        data = self.storage.get(stored.name)
+        data = self.get(stored.name)
         if data is None:
             raise Damaged(self.storage, stored.name, "is missing")
         if not stored.matches(data):

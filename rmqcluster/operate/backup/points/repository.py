@@ -83,9 +83,9 @@ class Repository:
             if entry in self._known and not isinstance(found := self._known[entry], Damaged)
         }
         new = [entry for entry in sizes.items() if entry not in known]
-        for entry, data in zip(new, in_parallel(self.storage.get, [name for name, _ in new]), strict=True):
-            if data is not None:  # Otherwise it has just expired.
-                known[entry] = self._decoded(entry[0], data)
+        for entry, (exists, finding) in zip(new, in_parallel(self._read, [name for name, _ in new]), strict=True):
+            if exists:  # Otherwise it has just expired.
+                known[entry] = finding
         self._known = known
         findings = {objects.number_of(name): known[name, size] for name, size in sorted(known)}
         is_labelled = label is not None and label[1] == self.key.fingerprint
@@ -103,9 +103,7 @@ class Repository:
 
     def point(self, number: int) -> Point:
         """Open a point. Raises CommandFailed if it is gone, and Damaged."""
-        name = objects.point_name(number)
-        data = self.storage.get(name)
-        found = None if data is None else self._decoded(name, data)
+        _, found = self._read(objects.point_name(number))
         if found is None:
             raise CommandFailed(f"{self} has no point {number}. It may have expired; list the points again")
         if isinstance(found, CommandFailed):
@@ -133,12 +131,16 @@ class Repository:
             if all(stored in fetched for stored in document.objects)
         }
 
-    def _decoded(self, name: str, data: bytes) -> Finding:
+    def _read(self, name: str) -> tuple[bool, Finding]:
+        """Return whether a manifest exists, and what it is."""
         try:
-            return manifests.decode(objects.unsealed(self.key, data), name, self)
+            data = self.reader.get(name)
+            if data is None:
+                return False, None
+            return True, manifests.decode(objects.unsealed(self.key, data), name, self)
         except Undecryptable:
-            return Damaged(self, name, "is damaged, or was written with another key")
+            return True, Damaged(self, name, "is damaged, or was written with another key")
         except ValueError as problem:
-            return Damaged(self, name, str(problem))
-        except NewerFormat as error:
-            return error
+            return True, Damaged(self, name, str(problem))
+        except (Damaged, NewerFormat) as error:
+            return True, error

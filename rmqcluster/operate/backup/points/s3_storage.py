@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from typing import TYPE_CHECKING, cast
 
 from obstore.exceptions import AlreadyExistsError, BaseError, NotFoundError, PreconditionError
 from obstore.store import S3Store
@@ -13,12 +14,15 @@ from rmqcluster.deploy.backups.destination import S3_ENDPOINT, S3_KEY_ID, S3_REG
 from rmqcluster.operate.backup.points.patience import PATIENCE_SECONDS
 from rmqcluster.operate.backup.points.storage import StorageFailed, StorageFull
 
+if TYPE_CHECKING:
+    from obstore.store import S3Config, S3Credential
+
 # obstore does not show an upload's progress, so each gets the time that it would take at this rate.
 SLOWEST_BYTES_PER_SECOND = 64 * 1024
 SMALL_BYTES = 256 * 1024
 REQUEST_SECONDS_MAX = 3600
 _CODE = re.compile(r"<Code>(\w{1,80})</Code>")
-_FULL = re.compile(r"Quota|StorageFull|InsufficientStorage|CapExceeded")
+_FULL = re.compile(r"<Code>\w*(?:Quota|StorageFull|CapExceeded)|507 Insufficient Storage|no space left on device")
 _LOGIN_ADVICE = f"Check {S3_KEY_ID} and {S3_SECRET}"
 _ADVICE = {
     "NoSuchBucket": f"Create the bucket, or correct {TO}",
@@ -94,16 +98,17 @@ class S3Storage:
         size_class = 0 if upload_bytes <= SMALL_BYTES else 1 << upload_bytes.bit_length()
         if size_class not in self._stores:
             destination = self._destination
+            endpoint = destination.endpoint or _amazon(destination.region)
             patience = timedelta(seconds=self._patience_seconds)
             silence = patience + timedelta(seconds=size_class / SLOWEST_BYTES_PER_SECOND)
             self._stores[size_class] = S3Store(
                 destination.bucket,
                 prefix=destination.prefix or None,
-                endpoint=destination.endpoint or _amazon(destination.region),
+                # The second name is unlisted. Without it, the operator's AWS_ENDPOINT_URL_S3 would win.
+                config=cast("S3Config", {"endpoint": endpoint, "aws_endpoint_url_s3": endpoint}),
                 region=destination.region,
                 virtual_hosted_style_request=False,
-                access_key_id=destination.key_id.value,
-                secret_access_key=destination.secret.value,
+                credential_provider=self._login,
                 client_options={
                     "allow_http": destination.endpoint.startswith("http://"),
                     "connect_timeout": patience,
@@ -114,6 +119,11 @@ class S3Storage:
             )
         return self._stores[size_class]
 
+    def _login(self) -> "S3Credential":
+        """Return the whole login. obstore would add a session token from the operator's environment to a plain key."""
+        key_id, secret = self._destination.key_id.value, self._destination.secret.value
+        return {"access_key_id": key_id, "secret_access_key": secret, "token": None, "expires_at": None}
+
     @contextmanager
     def _explained(self, action: str) -> Iterator[None]:
         """Replace obstore's errors. Their text has the server's answer, which may repeat the key's id."""
@@ -121,7 +131,7 @@ class S3Storage:
             yield
         except (BaseError, OSError, ValueError) as error:
             code = _code(error)
-            if _FULL.search(code) or "507 Insufficient Storage" in str(error):
+            if _FULL.search(str(error)):
                 raise StorageFull(f"{self} is full. Make room there, or raise its quota") from None
             advice = _ADVICE.get(code, f"Check that server, {S3_ENDPOINT} and {S3_REGION}")
             reason = f"the server answered {code}" if code else self._reason(str(error))

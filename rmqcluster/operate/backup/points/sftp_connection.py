@@ -9,11 +9,20 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+    load_ssh_private_key,
+)
 from paramiko import (
     AuthenticationException,
     ECDSAKey,
     Ed25519Key,
-    PasswordRequiredException,
     PKey,
     RSAKey,
     SFTPClient,
@@ -54,6 +63,7 @@ class SftpConnection:
                 self._session = _Session(self._connect())
             session = self._session
         client = session.take(progress)
+        client.progress = progress
         try:
             progress.step()
             yield client
@@ -105,15 +115,26 @@ class SftpConnection:
             )
 
 
+class _Client(SFTPClient):
+    """Counts each answer as progress, so that a long listing or a slow transfer is not taken for a hang."""
+
+    progress = Progress()
+
+    def _read_packet(self) -> tuple[int, bytes]:
+        packet: tuple[int, bytes] = super()._read_packet()  # type: ignore[misc]
+        self.progress.steps += 1
+        return packet
+
+
 class _Session:
     """A connection and its channels."""
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
-        self.idle: queue.SimpleQueue[SFTPClient] = queue.SimpleQueue()
+        self.idle: queue.SimpleQueue[_Client] = queue.SimpleQueue()
         self._tickets = list(range(CHANNELS_MAX))  # one for each channel that may still be opened
 
-    def take(self, progress: Progress) -> SFTPClient:
+    def take(self, progress: Progress) -> _Client:
         with suppress(queue.Empty):
             return self.idle.get_nowait()
         with suppress(IndexError):
@@ -121,7 +142,7 @@ class _Session:
             try:
                 channel = self.transport.open_session()
                 channel.invoke_subsystem("sftp")
-                return SFTPClient(channel)
+                return _Client(channel)
             except SSHException:
                 if is_first:  # Otherwise the server allows fewer channels, and we share those.
                     raise
@@ -133,15 +154,21 @@ class _Session:
 
 
 def read_private_key(path: Path) -> PKey:
-    """Read a key of ssh. Raises ConfigurationError, which never shows the file's content."""
+    """Read a key of ssh. Raises ConfigurationError, which never shows the file's content.
+
+    paramiko's own parser fails on some valid keys of ECDSA and RSA.
+    """
     text = files.read_text(path).strip() + "\n"
-    for kind in (Ed25519Key, ECDSAKey, RSAKey):
-        try:
-            return kind.from_private_key(io.StringIO(text))
-        except PasswordRequiredException:
-            raise ConfigurationError(
-                f"{SSH_KEY_FILE}: {path} has a passphrase, which a service cannot type. Give it a key without one"
-            ) from None
-        except Exception:  # noqa: S112 - paramiko raises errors of many types for a key of another kind
-            continue
-    raise ConfigurationError(f"{SSH_KEY_FILE}: {path} is not a private key as ssh-keygen writes it")
+    try:
+        key = (load_ssh_private_key if "BEGIN OPENSSH" in text else load_pem_private_key)(text.encode(), None)
+        if isinstance(key, RSAPrivateKey):
+            return RSAKey(key=key)
+        if isinstance(key, EllipticCurvePrivateKey):
+            return ECDSAKey(vals=(key, key.public_key()))
+        rewritten = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+        return Ed25519Key.from_private_key(io.StringIO(rewritten.decode()))
+    except TypeError:
+        problem = "has a passphrase, which a service cannot type. Give it a key without one"
+    except (ValueError, UnsupportedAlgorithm, SSHException):
+        problem = "is not a private key of ssh. Make one with ssh-keygen"
+    raise ConfigurationError(f"{SSH_KEY_FILE}: {path} {problem}")

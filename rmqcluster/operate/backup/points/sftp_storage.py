@@ -42,7 +42,7 @@ class SftpStorage:
         return str(self._destination)
 
     def get(self, name: str) -> bytes | None:
-        def read(client: SFTPClient, progress: Progress) -> bytes | None:
+        def read(client: SFTPClient, _: Progress) -> bytes | None:
             try:
                 file = client.open(self._path(name), "rb")
             except FileNotFoundError:
@@ -54,7 +54,6 @@ class SftpStorage:
                 content = io.BytesIO()
                 while content.tell() < size and (chunk := file.read(min(REQUEST_BYTES, size - content.tell()))):
                     content.write(chunk)
-                    progress.step()
             return content.getvalue()
 
         return self._run(f"read {name} from", read)
@@ -165,13 +164,16 @@ def _sync(client: SFTPClient, file: SFTPFile) -> None:
 
 def _rename(client: SFTPClient, temporary: str, path: str) -> bool:
     """Rename a file. Return False if the name is taken."""
+    with suppress(OSError):
+        client.rename(temporary, path)
+        return True
+    _create(client, posixpath.dirname(path))
     try:
         client.rename(temporary, path)
     except OSError:
         if _exists(client, path):
             return False
-        _create(client, posixpath.dirname(path))
-        client.rename(temporary, path)
+        raise
     return True
 
 
