@@ -4,10 +4,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from rmqcluster.errors import CommandFailed
+from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.points import expiry
-from rmqcluster.operate.backup.points.blob import Blob
 from rmqcluster.operate.backup.points.deltas import as_text
 from rmqcluster.operate.backup.points.documents import store_document
 from rmqcluster.operate.backup.points.manifests import Document, PointManifest

@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from rmqcluster.operate.backup.points.blob import Blob
+from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.points.objects import Stored, number_of
 
 PACK_BYTES = 8 * 2**20

@@ -15,10 +15,10 @@ from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup import held
 from rmqcluster.operate.backup.archive import Manifest
 from rmqcluster.operate.backup.batches import Batch, SavedQueue, parse_index
+from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
 from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.points import manifests
-from rmqcluster.operate.backup.points.blob import Blob
 from rmqcluster.operate.backup.points.manifests import PointManifest
 from rmqcluster.operate.backup.points.object_reader import PARALLEL_REQUESTS, ObjectReader
 from rmqcluster.operate.backup.points.objects import Stored
