@@ -8,9 +8,9 @@ import random
 import pytest
 
 from rmqcluster.errors import CommandFailed
+from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.points import task_saving
-from rmqcluster.operate.backup.points.blob import Blob
 from rmqcluster.operate.backup.points.tasks import HeldTasks
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.tasks import Tasks

@@ -12,7 +12,7 @@ from psycopg import sql
 
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Dumped
-from rmqcluster.operate.backup.points.blob import Blob
+from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.points.tasks import HeldTasks, Stretch
 from rmqcluster.tasks.storage.database import Connection, dial, translated
 from rmqcluster.tasks.storage.first_tables import REVISION
