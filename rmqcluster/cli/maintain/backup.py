@@ -1,30 +1,35 @@
 """The command `backup`, for the brokers' definitions, the task database and messages.
 
 A backup is one file. With `--keep`, it is added to a directory of dated files.
+`backup list` shows the restore points.
 """
 
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from rmqcluster.cli.deployment import AnyDeployment
-from rmqcluster.cli.maintain.backup_site import QUEUES, VHOST, site_of
+from rmqcluster.cli.maintain.backup_site import KEY, QUEUES, VHOST, keys_of, points_of, site_of
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, is_terminal, waiting_for, warn
-from rmqcluster.errors import ExitCode
-from rmqcluster.operate.backup import message_reports, reports, taking
-from rmqcluster.operate.backup.batches import Omission
+from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.errors import BrokerUnavailable, Busy, ExitCode, RmqclusterError
+from rmqcluster.operate.backup import point_reports, reports, taking
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_saving import MessageOptions
 from rmqcluster.operate.backup.restoring import DEFINITIONS
 from rmqcluster.operate.backup.site import BackupSite
+from rmqcluster.operate.backup.taking import BackupOptions
 
-FILE = click.argument("file", type=click.Path(path_type=Path))
+LIST = "list"
 
 
 @click.command()
-@FILE
+@click.argument("name", metavar="FILE|list", type=click.Path())
 @click.option(
     "--keep",
     type=click.IntRange(min=1),
@@ -34,40 +39,88 @@ FILE = click.argument("file", type=click.Path(path_type=Path))
 @click.option(
     "--only", type=click.Choice([DEFINITIONS]), help="Back up only the definitions, without the task database."
 )
-@click.option("--messages", is_flag=True, help="Include the messages of quorum queues and streams.")
+@click.option(
+    "--messages/--no-messages",
+    default=None,
+    help="Include the messages of quorum queues and streams. That is the default, except with --only.",
+)
 @QUEUES
 @VHOST
+@KEY
 @json_option
 @deployment_options()
 def backup(
     deployment: AnyDeployment,
-    file: Path,
+    name: str,
     only: str | None,
     as_json: bool,
     keep: int | None = None,
-    messages: bool = False,
+    messages: bool | None = None,
     queues: tuple[str, ...] = (),
     vhost: str | None = None,
+    key_file: Path | None = None,
 ) -> int:
-    """Write accounts, queue definitions and the task database to FILE, and with --messages the waiting messages.
+    """Write accounts, definitions, the task database and the waiting messages to FILE, or list the restore points.
 
-    It never asks. An earlier backup is replaced or deleted only after the new one was read back.
+    It never asks. An earlier backup is replaced or deleted only after the new one was read back. Once the cluster has
+    a key, the file is encrypted, and also holds the cluster's directory.
+
+    `backup list` shows the points that the cluster has made by itself. With --queue or --vhost, it counts only their
+    messages. For a file of that name, write ./list.
     """
     choice = QueueChoice(queues, vhost)
-    if not messages and not choice.is_everything:
+    if name == LIST and keep is None:
+        if only is not None or messages is not None:
+            raise click.UsageError("`backup list` takes neither --only nor --messages. For a file, write ./list")
+        return _list_points(deployment, keys_of(deployment, key_file), choice, as_json=as_json)
+    file = Path(name)
+    with_messages = only is None if messages is None else messages
+    if not with_messages and not choice.is_everything:
         raise click.UsageError("--queue and --vhost choose messages; add --messages")
-    code = run_backup(
-        site_of(deployment), file, only, as_json=as_json, keep=keep, messages=choice if messages else None
-    )
+    site = site_of(deployment)
+    with _failure_recorded(site):
+        keys = keys_of(deployment, key_file)
+        sealed = deployment.sealed_directory(keys) if keys and keys.directory_recipient else None
+        options = BackupOptions(only is None, None, keys.points if keys else None, sealed)
+        code = run_backup(site, file, options, as_json=as_json, keep=keep, messages=choice if with_messages else None)
     for line in deployment.keep_from_git(file):
         warn(line)
     return code
 
 
+def _list_points(deployment: AnyDeployment, keys: Keys | None, choice: QueueChoice, *, as_json: bool) -> int:
+    """Print the restore points. The exit code is DEGRADED if there is none, or if some could not be read."""
+    with points_of(deployment, keys) as found:
+        queues = None if choice.is_everything else found.queues(choice)
+    if queues:
+        choice.among({queue.key for saved in queues.values() for queue in saved}, "the restore points")
+    if as_json:
+        echo_json(point_reports.list_json(found, queues))
+    else:
+        click.echo("\n".join(point_reports.list_lines(found, queues)))
+    return int(ExitCode.OK if found.points and not found.problems else ExitCode.DEGRADED)
+
+
+@contextmanager
+def _failure_recorded(site: BackupSite) -> Iterator[None]:
+    """Tell the cluster of an error that nobody may read, as under cron."""
+    try:
+        yield
+    except RmqclusterError as error:
+        if not isinstance(error, (Busy, BrokerUnavailable)):
+            _record_failure(site, str(error))
+        raise
+
+
+def _record_failure(site: BackupSite, problem: str) -> None:
+    if not sys.stderr.isatty():
+        taking.record_failure(site, problem)
+
+
 def run_backup(
     site: BackupSite,
     file: Path,
-    only: str | None,
+    options: BackupOptions,
     *,
     as_json: bool,
     keep: int | None = None,
@@ -75,29 +128,21 @@ def run_backup(
 ) -> int:
     """Take a backup, print the result and any warnings, and return the exit code.
 
-    The code is DEGRADED if the backup is incomplete, a queue could not be read, its time could not be recorded, or an
-    old one could not be deleted.
+    The code is DEGRADED if the backup is incomplete, it lacks messages that were wanted, its time could not be
+    recorded, or an old one could not be deleted.
     """
     with ended_in_order(), waiting_for("the backup", warn) as say:
         # Only a terminal gets the progress, since cron mails whatever is on standard error.
         progress = say if is_terminal(sys.stderr) else lambda _: None
-        options = MessageOptions(messages, progress) if messages else None
-        if keep is None:
-            result = taking.take(site, file, with_tasks=only is None, messages=options)
-        else:
-            result = taking.take_generation(site, file, keep, with_tasks=only is None, messages=options)
+        options = replace(options, messages=MessageOptions(messages, progress) if messages else None)
+        result = taking.take(site, file, options) if keep is None else taking.take_generation(site, file, keep, options)
     file = result.pruned.new.path if result.pruned else file
     echo_json(reports.taken_json(file, result)) if as_json else click.echo(reports.taken_text(file, result))
-    if not result.is_complete:
-        warn(f"rmqcluster: {reports.incomplete_text(file, result)}")
-    for warning in message_reports.failure_warnings(result.saved_queues or ()):
+    warnings = list(reports.taken_warnings(file, result))
+    for warning in warnings:
         warn(f"rmqcluster: {warning}")
-    if inexact_warning := reports.inexact_text(result):
-        warn(f"rmqcluster: {inexact_warning}")
-    if result.unrecorded:
-        state = "whole" if result.is_complete else "kept"
-        warn(f"rmqcluster: the backup is {state}, but the metric of its age was not updated: {result.unrecorded}")
-    for warning in reports.pruned_warnings(result.pruned) if result.pruned else ():
-        warn(f"rmqcluster: {warning}")
-    has_failures = result.unrecorded or result.omits(Omission.FAILED) or (result.pruned and result.pruned.undeleted)
-    return int(ExitCode.OK if result.is_complete and not has_failures else ExitCode.DEGRADED)
+    if result.has_unread_messages or not result.is_complete:
+        _record_failure(site, warnings[0])
+    has_failures = result.unrecorded or (result.pruned and result.pruned.undeleted)
+    lacks_something = not result.is_complete or result.has_unread_messages or result.gaps
+    return int(ExitCode.DEGRADED if has_failures or lacks_something else ExitCode.OK)

@@ -1,12 +1,22 @@
-"""What `backup` and `restore` share: the options that choose queues, and the means of reaching the cluster."""
+"""What `backup` and `restore` share: some options, the keys, and the means of reaching the cluster."""
 
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import Any
 
 import click
 
+from rmqcluster.base.commands import UP
 from rmqcluster.cli.deployment import AnyDeployment
+from rmqcluster.cli.terminal import waiting_for, warn
+from rmqcluster.deploy.backups.keys import KEY_FILE, Keys, read_keys
+from rmqcluster.errors import OperationRefused
+from rmqcluster.operate.backup import point_list
 from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
+from rmqcluster.operate.backup.point_list import PointList
+from rmqcluster.operate.backup.points.opening import open_storage
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.messages.requests import Operator
 
@@ -14,6 +24,38 @@ QUEUES = click.option(
     "--queue", "queues", multiple=True, metavar="NAME", help="Only the messages of this queue. May be repeated."
 )
 VHOST = click.option("--vhost", metavar="NAME", help="Only the messages of this virtual host.")
+KEY = click.option(
+    "--key",
+    "key_file",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Use this backup.key, instead of the key in the cluster's directory.",
+)
+
+
+def keys_of(deployment: AnyDeployment, key_file: Path | None) -> Keys | None:
+    """Return the keys that `--key` names, or else the cluster's, if it has any. Raises ConfigurationError."""
+    return deployment.backup_keys() if key_file is None else read_keys(key_file)
+
+
+@contextmanager
+def points_of(deployment: AnyDeployment, keys: Keys | None) -> Iterator[PointList]:
+    """List the cluster's restore points, warn of what cannot be read, and keep their storages open for the block."""
+    if keys is None:
+        raise OperationRefused(
+            f"no key of restore points is here. If the cluster makes them, work in its directory, or give its "
+            f"{KEY_FILE} with --key. To have it make them, set BACKUP=1 in .env, and type:  {UP}"
+        )
+    with ExitStack() as stack:
+        destination = deployment.backup_destination()
+        storages = [*([open_storage(destination)] if destination else []), *deployment.point_storages()]
+        for storage in storages:
+            stack.callback(storage.close)
+        with waiting_for("the list of restore points", warn):
+            found = point_list.read(storages, keys.points)
+        for problem in found.problems:
+            warn(f"rmqcluster: some points may be missing: {problem}")
+        yield found
 
 
 def site_of(deployment: AnyDeployment) -> BackupSite:

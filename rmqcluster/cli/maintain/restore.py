@@ -1,28 +1,43 @@
-"""The command `restore`, which brings a backup back into the running cluster."""
+"""The command `restore`, which brings a backup file or a restore point back into the running cluster."""
 
-import os
+import re
+from contextlib import ExitStack
+from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import click
 
+from rmqcluster.base.commands import Command
+from rmqcluster.base.moments import parse_moment
 from rmqcluster.cli.deployment import AnyDeployment
-from rmqcluster.cli.maintain.backup_site import QUEUES, VHOST, site_of
+from rmqcluster.cli.maintain.backup_site import KEY, QUEUES, VHOST, keys_of, points_of, site_of
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, waiting_for, warn
-from rmqcluster.errors import ExitCode
-from rmqcluster.operate.backup import archive, reports, restoring
+from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
+from rmqcluster.operate.backup import point_choice, reports, restoring, sources
+from rmqcluster.operate.backup.backup import Backup
+from rmqcluster.operate.backup.choosing import REFUSED
+from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
-from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS
+from rmqcluster.operate.backup.point_choice import WantedTime
+from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS, RestorePlan
 from rmqcluster.operate.backup.site import BackupSite
+from rmqcluster.operate.backup.sources import RestoreSource
 
-FILE = click.argument("file", type=click.Path(path_type=Path))
+_WITH_SECONDS = re.compile(r"\d:\d\d:\d\d")
 
 
 @click.command()
-@FILE
-@click.option("--plan", is_flag=True, help="Check the file and show what would change.")
+@click.argument("file", type=click.Path(path_type=Path), required=False)
+@click.option(
+    "--at",
+    metavar="TIME",
+    help="Use the last restore point until this time, such as 14:04, 2026-03-01T13:04Z, or 30m for that long ago.",
+)
+@click.option("--plan", is_flag=True, help="Check the backup and show what would change.")
 @click.option("--only", type=click.Choice([DEFINITIONS, TASKS, MESSAGES]), help="Restore only this part of the backup.")
 @click.option(
     "--skip-refused",
@@ -34,12 +49,14 @@ FILE = click.argument("file", type=click.Path(path_type=Path))
 @click.option("--into", metavar="NAME", help="Put the messages of --queue into this queue. It is declared if missing.")
 @click.option("--add", is_flag=True, help="Restore messages also to queues that have some, behind those.")
 @click.option("--start-over", is_flag=True, help="Restore all messages, instead of continuing an interrupted restore.")
-@click.option("--yes", is_flag=True, help="Overwrite without asking.")
+@KEY
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
 @deployment_options()
 def restore(
     deployment: AnyDeployment,
-    file: Path,
+    file: Path | None,
+    at: str | None,
     plan: bool,
     only: str | None,
     skip_refused: bool,
@@ -50,11 +67,13 @@ def restore(
     into: str | None = None,
     add: bool = False,
     start_over: bool = False,
+    key_file: Path | None = None,
 ) -> int:
-    """Restore a backup into the running cluster. It asks before it overwrites anything.
+    """Restore a restore point, or the backup FILE, into the running cluster. It asks before it overwrites anything.
 
-    If FILE is a directory that `backup --keep` wrote, its newest backup is restored.
-    With --queue or --vhost, only messages are restored. A restore may be interrupted and run again.
+    Without FILE it takes the newest point, and from a directory that `backup --keep` wrote the newest file. With
+    --queue or --vhost, only messages are restored, from before their last purge or deletion. A time without a zone is
+    in yours. A restore may be interrupted and run again.
     """
     options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over)
     if into is not None and len(set(queues)) != 1:
@@ -62,57 +81,62 @@ def restore(
     if only in (DEFINITIONS, TASKS) and options != RestoreOptions():
         raise click.UsageError(f"--only {only} restores no messages, so it takes none of their options")
     only = only if options.choice.is_everything else MESSAGES
-    return run_restore(
-        site_of(deployment), file, only, plan=plan, skip_refused=skip_refused, yes=yes, as_json=as_json, options=options
-    )
+    if file is not None and at is not None:
+        raise click.UsageError("--at chooses a restore point, so it takes no FILE")
+    wanted = None if at is None else WantedTime(parse_moment(at, datetime.now(UTC)), bool(_WITH_SECONDS.search(at)))
+    site = site_of(deployment)
+    keys = keys_of(deployment, key_file)
+    with ended_in_order(), ExitStack() as stack:
+        if file is not None:
+            source = stack.enter_context(sources.from_path(site, file, keys and keys.points, only, options.choice))
+        elif options.choice.is_everything:
+            source = point_choice.whole(stack.enter_context(points_of(deployment, keys)), wanted, only)
+        else:
+            found = stack.enter_context(points_of(deployment, keys))
+            source = point_choice.for_queues(site, found, wanted, options.choice)
+        return run_restore(site, source, only, options, RunOptions(plan, yes, as_json), skip_refused=skip_refused)
 
 
 def run_restore(
     site: BackupSite,
-    file: Path,
+    source: RestoreSource,
     only: str | None,
+    options: RestoreOptions,
+    run: RunOptions,
     *,
-    plan: bool,
-    yes: bool,
-    as_json: bool,
     skip_refused: bool = False,
-    options: RestoreOptions | None = None,
 ) -> int:
-    """Show what restoring `file` would change and, unless `plan` is set, restore it. Return the exit code.
+    """Show what restoring `source` would change and, unless only the plan is wanted, restore it. Return the exit code.
 
-    If `file` is a directory, its newest backup is used, unless `newest_in` refuses, for example because an older one
-    holds more. The operator is asked only if data would be overwritten, or queues that are in use would be affected. If
-    RabbitMQ refuses or would refuse definitions, and `skip_refused` is not set, an error is raised after the output.
+    If RabbitMQ refuses or would refuse definitions, and `skip_refused` is not set, an error is raised after the output.
     """
-    if is_directory := os.path.isdir(file):  # noqa: PTH112 - Path.is_dir raises if access is denied
-        file = restoring.newest_in(site, file, only, options.choice if options else None)
-        click.echo(f"The newest backup is {file}", err=as_json)
-    with ended_in_order(), archive.opened(file) as saved_backup:
-        restore_plan = restoring.plan(site, file, saved_backup, only, skip_refused=skip_refused, options=options)
-        document = reports.plan_json(saved_backup, restore_plan) | ({"file": str(file)} if is_directory else {})
-        if plan and as_json:
-            echo_json(document)
-        else:
-            click.echo(reports.plan_text(saved_backup, restore_plan), err=as_json)
-        restoring.check_unoccupied(restore_plan)
-        if plan:
-            if error := restoring.unfinished(restore_plan, restoring.Restored()):
-                raise error
-            return int(ExitCode.OK)
-        if restore_plan.overwrites or restore_plan.may_harm:
-            risk = (
-                "This overwrites data"
-                if restore_plan.overwrites
-                else "This affects queues that are in use, as noted above"
-            )
-            confirm(Question(f"{risk}. Continue?"), RunOptions(yes=yes))
+    for line in source.lines:
+        click.echo(line, err=run.as_json)
+    backup, restore_plan = _planned(site, source, only, options, skip_refused=skip_refused)
+    document = reports.plan_json(backup, restore_plan) | dict(source.fields)
+    if run.only_plan and run.as_json:
+        echo_json(document)
+    else:
+        click.echo(reports.plan_text(backup, restore_plan), err=run.as_json)
+    if run.only_plan:
+        return _checked(restore_plan, as_json=run.as_json)
+    restoring.check_unoccupied(restore_plan)
+    if question := _question(source, restore_plan, options):
+        confirm(Question(question), run)
+    try:
         with waiting_for("the restore", warn) as say:
-            restored = restoring.carry_out(site, saved_backup, restore_plan, say)
+            restored = restoring.carry_out(site, backup, restore_plan, say)
+    except (RmqclusterError, KeyboardInterrupt, SystemExit):
+        if source.argument:  # The half-restored queues may be in a newer backup by then.
+            warn(f"To continue from the same backup, begin the command with:  {Command(f'restore {source.argument}')}")
+        raise
     for warning in (*map(reports.refused_text, restored.refused), *map(reports.left_text, restored.replicas)):
         warn(warning)
     error = restoring.unfinished(restore_plan, restored)
+    if source.offer and source.offer.emptied and options.into is None and not error:
+        sources.record_refill(site, source.offer)
     refused = [*restore_plan.refused, *restored.refused]
-    if as_json:
+    if run.as_json:
         result = {
             "refused": [reports.deviation_json(deviation) for deviation in refused],
             "tasks_restored": restored.has_tasks,
@@ -121,8 +145,49 @@ def run_restore(
         echo_json({"outcome": "incomplete" if error else "done", **document, **result})
     if error:
         raise error
-    if not as_json:
+    if not run.as_json:
         exceptions = ", except for what is refused or skipped above" if refused or restore_plan.skipped else ""
-        subject = f"{restored.messages:,} messages of {file} are" if only == MESSAGES else f"{file} is"
+        subject = f"{restored.messages:,} messages of {source.name} are" if only == MESSAGES else f"{source.name} is"
         click.echo(f"done: {subject} restored{exceptions}")
     return int(ExitCode.DEGRADED if restored.replicas else ExitCode.OK)
+
+
+def _planned(
+    site: BackupSite, source: RestoreSource, only: str | None, options: RestoreOptions, *, skip_refused: bool
+) -> tuple[Backup, RestorePlan]:
+    """Return the part of the backup that is restored, and the plan for it."""
+    backup = source.backup
+    if not options.choice.is_everything:
+        narrowed = sources.for_queues(site, source, options.choice, has_other_target=options.into is not None)
+        backup, only = (backup, only) if narrowed is None else (narrowed, None)
+    planned = restoring.plan(site, source.name, backup, only, skip_refused=skip_refused, options=options)
+    if source.offer and (messages := planned.messages) and _occupied(planned) <= source.offer.emptied:
+        planned = replace(planned, messages=replace(messages, options=replace(options, adds=True)))
+    return backup, planned
+
+
+def _occupied(planned: RestorePlan) -> set[QueueName]:
+    """Return the queues that get messages although they have or may have some."""
+    return {target.key for target in (planned.messages.targets if planned.messages else ()) if target.waiting != 0}
+
+
+def _checked(planned: RestorePlan, *, as_json: bool) -> int:
+    """End `--plan`. Queues that have messages are no fault of the backup, so they lead only to a note."""
+    if error := restoring.unfinished(planned, restoring.Restored()):
+        raise error
+    try:
+        restoring.check_unoccupied(planned)
+    except OperationRefused as refusal:
+        click.echo(f"note: {str(refusal).removeprefix(REFUSED)}", err=as_json)
+    return int(ExitCode.OK)
+
+
+def _question(source: RestoreSource, planned: RestorePlan, typed: RestoreOptions) -> str:
+    """Return what the operator has to agree to, or "" if the restore only does what was asked, and harms nothing."""
+    if planned.overwrites:
+        return "This overwrites data. Continue?"
+    if planned.may_harm:
+        return "This affects queues that are in use, as noted above. Continue?"
+    if _occupied(planned) and not typed.adds and not (planned.messages and planned.messages.continues):
+        return "The messages go behind those that have arrived since. Continue?"
+    return f"Restore from {source.name}?" if source.asks else ""

@@ -2,6 +2,7 @@
 
 The archive's comment, at the very end of the file, holds the format number and a SHA-256 of all bytes before the
 checksum. So a file is verified as a whole before any of it is parsed, and `unzip` can still open it without rmqcluster.
+An encrypted backup is such an archive inside an envelope (`envelope.py`), and the envelope has the comment.
 """
 
 import fcntl
@@ -13,7 +14,7 @@ import stat
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO, Any
@@ -24,13 +25,17 @@ from rmqcluster.base.config.private_files import BACKUP_TRAILER
 from rmqcluster.base.strict_json import count_values, parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX
+from rmqcluster.deploy.backups.keys import KEY_FILE, Key
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
+from rmqcluster.operate.backup import envelope
 from rmqcluster.operate.backup.batches import Batch, SavedQueue, count_messages, parse_index, read_batches
 from rmqcluster.operate.backup.contents import Inventory, parse_contents
+from rmqcluster.operate.backup.rescues import LossRecord
 
 FORMAT = 1
 # A backup with messages has a format of its own, so that an earlier release neither ignores them nor deletes it.
 MESSAGES_FORMAT = 2
+ENCRYPTED_FORMAT = 3
 # The files in the archive.
 MANIFEST = "manifest.json"
 DEFINITIONS = "definitions.json"
@@ -38,6 +43,8 @@ REPLICAS = "replicas.json"
 TASKS = "tasks.sql"
 MESSAGES = "messages.bin"  # see `batches.py`
 MESSAGE_INDEX = "messages.json"
+LOSSES = "losses.json"  # the purges and deletions that were known when its messages had been read
+DIRECTORY = "directory.age"  # the cluster's directory, sealed with a key of its own
 CHUNK_BYTES = 1024 * 1024
 MANIFEST_BYTES_MAX = 64 * 1024
 # These limits guard against ZIP bombs. A JSON file may expand to a fixed number of bytes and values, plus an
@@ -46,6 +53,7 @@ _FREE_BYTES = 4 * 1024 * 1024
 _BYTES_PER_BYTE = 300
 _FREE_VALUES = 500_000
 _VALUES_PER_BYTE = 10
+_BYTES_PER_CONTENTS_BYTE = 10_000  # An envelope's table of contents grows with it, by under 100 bytes a piece.
 _DIGITS = 64  # of the checksum, in hexadecimal
 _UNREADABLE = (BadZipFile, KeyError, TypeError, ValueError, EOFError, OverflowError, RuntimeError, zlib.error)
 
@@ -61,6 +69,14 @@ class UnusableBackup(OperationRefused):
     def __init__(self, problem: str) -> None:
         super().__init__(f"refused, nothing was changed: {problem}")
         self.problem = problem
+
+
+class LockedBackup(UnusableBackup):
+    """A backup is encrypted with a key that is not at hand. `cluster_id` is what its label claims."""
+
+    def __init__(self, problem: str, cluster_id: str) -> None:
+        super().__init__(problem)
+        self.cluster_id = cluster_id
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +114,18 @@ class Archive:
     _zip: ZipFile
     saved_queues: tuple[SavedQueue, ...] | None = None  # the index of its messages; None if it has none
     checksum: str = ""
+    is_encrypted: bool = False
+    loss_record: LossRecord = field(default_factory=LossRecord)
+
+    @property
+    def directory(self) -> bytes | None:
+        """The cluster's sealed directory, or None if the backup has none. Raises CommandFailed."""
+        if not self.is_encrypted or DIRECTORY not in self._zip.namelist():
+            return None
+        try:
+            return b"".join(_unpacked(self._zip, DIRECTORY))
+        except (OSError, *_UNREADABLE) as error:
+            raise CommandFailed(f"{DIRECTORY} cannot be read from the backup: {error}") from error
 
     def batches(self) -> Iterator[Batch]:
         """Yield the batches of messages. Raises CommandFailed if one cannot be read."""
@@ -134,42 +162,58 @@ class Archive:
             raise CommandFailed(f"{TASKS} cannot be read from the backup: {error}") from error
 
 
-class _PieceReader(io.BufferedReader):
-    """A file that refuses any read larger than a chunk.
+@dataclass(frozen=True, slots=True)
+class Predecessor:
+    """The backup that a new one is about to replace."""
+
+    manifest: Manifest
+    saved_queues: tuple[SavedQueue, ...] | None
+
+
+class _ChunkReader(io.BufferedReader):
+    """A file that refuses any read much larger than a chunk.
 
     zipfile reads an archive's table of contents in one call, whatever its size, and creates an object for each entry. A
     huge table would exhaust the memory.
     """
 
+    def __init__(self, raw: io.RawIOBase) -> None:
+        super().__init__(raw)
+        self._bytes_max = CHUNK_BYTES + self.seek(0, os.SEEK_END) // _BYTES_PER_CONTENTS_BYTE
+        self.seek(0)
+
     def read(self, size: int | None = -1, /) -> bytes:
-        if size is not None and size > CHUNK_BYTES:
+        if size is not None and size > self._bytes_max:
             raise ValueError("its table of contents is too large")
         return super().read(size)
 
 
 @contextmanager
-def opened(path: Path) -> Iterator[Archive]:
+def opened(path: Path, key: Key | None = None) -> Iterator[Archive]:
     """Verify the backup at `path`, and keep it open for the block.
 
-    Raises UnusableBackup unless the file is an intact backup in a format that this release knows.
+    Raises UnusableBackup unless the file is an intact backup in a format that this release knows, and either is not
+    encrypted or opens with `key`.
     """
     with _open(path) as file:
         try:
-            if (checksum := _format(path, file)[1]) != _digest(file):
+            number, checksum = _format(path, file)
+            if checksum != _digest(file):
                 raise _refusal(path, "is damaged or was altered: its checksum is wrong. Use another copy")
-            backup = replace(_parse(file), checksum=checksum.decode())
+            parsed = _parse(_plain(path, file, key))
+            backup = replace(parsed, checksum=checksum.decode(), is_encrypted=number == ENCRYPTED_FORMAT)
         except (OSError, *_UNREADABLE) as error:
             raise _refusal(path, f"cannot be read as a backup ({printable(str(error), 200)})") from error
         yield backup
 
 
-def read_back(file: IO[bytes], path: Path) -> None:
+def read_back(file: IO[bytes], path: Path, key: Key | None) -> None:
     """Check that a restore could read everything that `write` has written to `file`.
 
     Raises CommandFailed if not. `path` is the name to show in that error.
     """
     try:
-        backup = _parse(file)
+        backup = _parse(_plain(path, file, key))
         for _ in backup.dump() if backup.manifest.database else ():
             pass  # Read to the end, where zipfile checks the CRC.
         if backup.saved_queues is not None:
@@ -178,10 +222,10 @@ def read_back(file: IO[bytes], path: Path) -> None:
         raise CommandFailed(f"{path} was not written, as it could not be restored: {error}") from error
 
 
-def previous(path: Path) -> Manifest | None:
-    """Return the manifest of the backup that is about to be replaced, or None if the file is missing or empty.
+def previous(path: Path, key: Key | None) -> Predecessor | None:
+    """Describe the backup that is about to be replaced, or return None if the file is missing or empty.
 
-    Raises OperationRefused if something other than a backup is at `path`.
+    Raises OperationRefused if something other than a backup is at `path`, or one that `key` does not open.
     """
     if not path.exists():
         return None
@@ -191,12 +235,13 @@ def previous(path: Path) -> Manifest | None:
         if not file.read(1):
             return None  # An empty file, such as mktemp creates, may be replaced.
         try:
-            _format(path, file)
-            with ZipFile(file) as zip_file:
-                return _manifest(zip_file)
+            zip_file = _plain(path, file, key)
+            manifest = _manifest(zip_file)
+            return Predecessor(manifest, _index(zip_file, manifest))
         except (OperationRefused, OSError, *_UNREADABLE) as error:
-            problem = "exists and is not a backup that this version reads. Move it away, or choose another name"
-            raise _refusal(path, problem) from error
+            what = "is not a backup that this version reads"
+            what = "is encrypted with a key that is not here" if isinstance(error, LockedBackup) else what
+            raise _refusal(path, f"exists and {what}. Move it away, or choose another name") from error
 
 
 def write(
@@ -205,20 +250,24 @@ def write(
     contents: Inventory,
     dump: Callable[[Sink], None] | None,
     save_messages: Callable[[Sink], Sequence[SavedQueue]] | None = None,
+    *,
+    key: Key | None = None,
+    sealed_directory: bytes | None = None,
+    loss_record: Callable[[], LossRecord] = LossRecord,
 ) -> Sequence[SavedQueue] | None:
     """Write a backup, including its checksum, to `file`. Return the index of its messages, if it has one.
 
     `dump` is called with a function to which it passes the database's dump, chunk by chunk. It is None for a backup
     without the task database. `save_messages` does the same for the batches of messages, and returns their index.
-    Raises OSError.
+    With a `key`, only ciphertext reaches the file. Raises OSError.
     """
     index = None
     documents = {MANIFEST: manifest.as_json(), DEFINITIONS: contents.definitions, REPLICAS: contents.queue_rows()}
-    with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as zip_file:
-        zip_file.comment = b"rmqcluster backup format %d sha256 " % (MESSAGES_FORMAT if save_messages else FORMAT)
-        zip_file.comment += b"0" * _DIGITS
+    with _new_zip(file, manifest, key) as zip_file:
         for name, document in documents.items():
             zip_file.writestr(name, json.dumps(document, indent=1))
+        if sealed_directory is not None:
+            zip_file.writestr(DIRECTORY, sealed_directory, ZIP_STORED)
         if dump is not None:
             with zip_file.open(TASKS, "w", force_zip64=True) as member:
                 dump(member.write)
@@ -227,10 +276,26 @@ def write(
             with zip_file.open(ZipInfo(MESSAGES, manifest.at.timetuple()[:6]), "w", force_zip64=True) as member:
                 index = save_messages(member.write)
             zip_file.writestr(MESSAGE_INDEX, json.dumps([queue.as_json() for queue in index], indent=1))
+            zip_file.writestr(LOSSES, json.dumps(loss_record().as_json(), indent=1))
     digest = _digest(file)
     file.seek(-_DIGITS, os.SEEK_END)
     file.write(digest)
     return index
+
+
+@contextmanager
+def _new_zip(file: IO[bytes], manifest: Manifest, key: Key | None) -> Iterator[ZipFile]:
+    """Yield the archive that gets a backup's files. After the block, `file` ends with room for the checksum."""
+    number = ENCRYPTED_FORMAT if key else MESSAGES_FORMAT if manifest.messages_included else FORMAT
+    with ZipFile(file, "w", ZIP_STORED if key else ZIP_DEFLATED, compresslevel=1) as outer:
+        outer.comment = b"rmqcluster backup format %d sha256 " % number + b"0" * _DIGITS
+        if key is None:
+            yield outer
+            return
+        pieces = envelope.PieceWriter(outer, key, manifest.cluster_id)
+        with ZipFile(pieces, "w", ZIP_DEFLATED, compresslevel=1) as inner:
+            yield inner
+        pieces.finish()
 
 
 @contextmanager
@@ -284,7 +349,7 @@ def _open(path: Path) -> IO[bytes]:
     try:
         if not stat.S_ISREG(path.stat().st_mode):
             raise _refusal(path, "is not a regular file")
-        return _PieceReader(io.FileIO(path))
+        return _ChunkReader(io.FileIO(path))
     except OSError as error:
         raise _refusal(path, f"cannot be read: {error.strerror}") from error
 
@@ -295,8 +360,8 @@ def _format(path: Path, file: IO[bytes]) -> tuple[int, bytes]:
     trailer = BACKUP_TRAILER.search(file.read())
     if trailer is None:
         raise _refusal(path, "is truncated, or not a backup of rmqcluster: it does not end with a checksum")
-    if (number := int(trailer[1])) > MESSAGES_FORMAT:
-        raise _refusal(path, f"has format {number}, and this version reads up to {MESSAGES_FORMAT}. Update rmqcluster")
+    if (number := int(trailer[1])) > ENCRYPTED_FORMAT:
+        raise _refusal(path, f"has format {number}, and this version reads up to {ENCRYPTED_FORMAT}. Update rmqcluster")
     return number, trailer[2]
 
 
@@ -311,17 +376,35 @@ def _digest(file: IO[bytes]) -> bytes:
     return digest.hexdigest().encode()
 
 
-def _parse(file: IO[bytes]) -> Archive:
+def _plain(path: Path, file: IO[bytes], key: Key | None) -> ZipFile:
+    """Return the archive that has the backup's files: `file` itself, or the content of its envelope."""
+    number, _ = _format(path, file)
+    outer = ZipFile(file)
+    if number != ENCRYPTED_FORMAT:
+        return outer
+    label = envelope.read_label(outer)
+    if key is None or key.fingerprint != label.key:
+        problem = "is encrypted, and no key is here" if key is None else "is encrypted with another key"
+        raise LockedBackup(f"{path} {problem}. To restore it, give its {KEY_FILE} with --key", label.cluster_id)
+    return ZipFile(_ChunkReader(envelope.PieceReader(outer, key)))
+
+
+def _parse(zip_file: ZipFile) -> Archive:
     """Read the manifest and the definitions, and check that the database's dump can be opened."""
-    zip_file = ZipFile(file)
     manifest = _manifest(zip_file)
     documents = {"definitions": _json(zip_file, DEFINITIONS, BYTES_MAX), "queues": _json(zip_file, REPLICAS, BYTES_MAX)}
     flags = {"internal_exchanges_included": manifest.internal_exchanges_included, "is_exact": manifest.is_exact}
     contents = parse_contents(documents | flags)
     if manifest.database:
         next(_unpacked(zip_file, TASKS), None)
-    index = parse_index(_json(zip_file, MESSAGE_INDEX, BYTES_MAX)) if manifest.messages_included else None
-    return Archive(manifest, contents, zip_file, index)
+    backup = Archive(manifest, contents, zip_file, _index(zip_file, manifest))
+    if LOSSES not in zip_file.namelist():
+        return backup
+    return replace(backup, loss_record=LossRecord.from_json(_json(zip_file, LOSSES, BYTES_MAX)))
+
+
+def _index(zip_file: ZipFile, manifest: Manifest) -> tuple[SavedQueue, ...] | None:
+    return parse_index(_json(zip_file, MESSAGE_INDEX, BYTES_MAX)) if manifest.messages_included else None
 
 
 def _unpacked(zip_file: ZipFile, name: str) -> Iterator[bytes]:

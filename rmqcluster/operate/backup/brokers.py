@@ -7,6 +7,7 @@ When a setting closes the management API to HTTP requests, the handlers work thr
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
@@ -17,19 +18,26 @@ from rmqcluster.broker.admin import inside_api
 from rmqcluster.broker.admin.admin_api import REPLY_SECONDS, AdminApi, common_plugins, listed_plugins
 from rmqcluster.broker.argument_types import EXACT, TYPED
 from rmqcluster.broker.definitions.export import without_helpers
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
 from rmqcluster.broker.http import ApiClosed
+from rmqcluster.broker.node import purge_detector
 from rmqcluster.broker.replicas import disks, inspection
 from rmqcluster.cluster.core.placement import no_room
 from rmqcluster.cluster.core.queues.room import DiskRoom
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.backup import exact
 from rmqcluster.operate.backup.contents import Row
+from rmqcluster.operate.backup.rescues import LossRecord
 from rmqcluster.operate.backup.rings import IN_TURN
 from rmqcluster.operate.broker_choice import evaluate_instead, evaluator, first_known, members_cookie
 from rmqcluster.operate.session import Session
 
 _ADD_REPLICA = function("backup/add_replica")
+_UPTIMES = json_answer(
+    "[Ms || {ok, {Ms, _}} <- erpc:multicall([node() | nodes()], erlang, statistics, [wall_clock], 2000)]"
+)
+# The brokers remember a loss for a day. The extra minutes let two nightly backups be a little further apart.
+_REMEMBERED_SECONDS = 24 * 3600 + 300
 
 GROW_SECONDS = 30.0
 GROW_POLL_SECONDS = 1.0  # A queue accepts only one new replica at a time, so adding one is retried.
@@ -179,12 +187,22 @@ def _grow(broker: _Broker, replicas: list[dict[str, str]]) -> None:
         raise CommandFailed(printable(refusal))
 
 
+def _losses(broker: _Broker, _: None) -> dict[str, Any]:
+    """Return the `LossRecord` of the brokers, who keep it in memory."""
+    losses = purge_detector.known_losses(broker.evaluate)
+    if losses is None:
+        return LossRecord().as_json()
+    seconds = min(_REMEMBERED_SECONDS, max(broker.evaluate(_UPTIMES), default=0) / 1000)
+    return LossRecord(tuple(losses), datetime.now(UTC).timestamp() - seconds).as_json()
+
+
 REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "read": _read,
     "plugins": lambda broker, _: common_plugins(_plugin_rows(broker)),
     "backlogs": lambda broker, queues: broker.evaluate(json_call(exact.BACKLOGS, as_json(queues))),
     "declare": _declare,
     "grow": _grow,
+    "losses": _losses,
 }
 
 

@@ -5,18 +5,17 @@ The directory has no index. Its files are its whole state, so they may be copied
 
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 
 from rmqcluster.base.atomic import sync_directory
 from rmqcluster.base.commands import shell_word
-from rmqcluster.base.text import listed, printable
+from rmqcluster.deploy.backups.keys import Key
 from rmqcluster.errors import CommandFailed, OperationRefused
-from rmqcluster.operate.backup import archive, retention
-from rmqcluster.operate.backup.archive import UnusableBackup
-from rmqcluster.operate.backup.message_choice import QueueChoice
+from rmqcluster.operate.backup import archive, rescues, retention
+from rmqcluster.operate.backup.archive import LockedBackup, UnusableBackup
 from rmqcluster.operate.backup.retention import BackupGeneration, RetentionPlan
 
 STEM = "rmqcluster"
@@ -30,6 +29,7 @@ class UnreadableGeneration:
     path: Path
     number: int
     problem: str
+    locked_for: str | None = None  # the id of its cluster, if all that is wrong is that its key is not here
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +40,7 @@ class BackupDirectory:
     generations: list[BackupGeneration]
     unreadable: list[UnreadableGeneration]
     next_number: int
+    key: Key | None  # with which they were opened
 
     def next_path(self, at: datetime, *, is_complete: bool) -> Path:
         """Return the path for a new backup that is taken at this time."""
@@ -78,7 +79,7 @@ def create(path: Path) -> None:
         raise CommandFailed(f"the directory {path} cannot be created: {error.strerror}") from error
 
 
-def read(path: Path) -> BackupDirectory:
+def read(path: Path, key: Key | None) -> BackupDirectory:
     """List the generations in the directory, ignoring symbolic links.
 
     Every file is verified, so that a damaged one never counts among the backups that are kept.
@@ -95,11 +96,12 @@ def read(path: Path) -> BackupDirectory:
         file = path / name
         try:
             if name not in links:
-                generations.append(_generation(file, number, is_complete=is_complete))
+                generations.append(_generation(file, number, key, is_complete=is_complete))
         except UnusableBackup as error:
             if os.path.lexists(file):  # A file that has vanished was just deleted by the previous run.
-                unreadable.append(UnreadableGeneration(file, number, error.problem))
-    return BackupDirectory(path, generations, unreadable, max((number for number, _, _ in names), default=0) + 1)
+                locked_for = error.cluster_id if isinstance(error, LockedBackup) else None
+                unreadable.append(UnreadableGeneration(file, number, error.problem, locked_for))
+    return BackupDirectory(path, generations, unreadable, max((number for number, _, _ in names), default=0) + 1, key)
 
 
 def prune(before: BackupDirectory, written: Path, keep: int, *, is_complete: bool) -> Pruned:
@@ -109,7 +111,7 @@ def prune(before: BackupDirectory, written: Path, keep: int, *, is_complete: boo
     were there before, and only in favour of later ones.
     """
     try:
-        new = _generation(written, before.next_number, is_complete=is_complete)
+        new = _generation(written, before.next_number, before.key, is_complete=is_complete)
     except UnusableBackup as error:
         raise CommandFailed(f"the new backup is unusable, so no earlier one was deleted: {error.problem}") from error
     plan = retention.decide(new, before.generations, keep)
@@ -123,55 +125,64 @@ def prune(before: BackupDirectory, written: Path, keep: int, *, is_complete: boo
 
 
 def newest(
-    backups: BackupDirectory,
-    running_id: Callable[[], str],
-    *,
-    of_definitions: bool,
-    of_tasks: bool,
-    of_messages: QueueChoice | None = None,
+    backups: BackupDirectory, running_id: Callable[[], str], *, of_definitions: bool, of_tasks: bool, of_messages: bool
 ) -> Path:
-    """Return the path of the generation to restore.
+    """Return the path of the generation to restore, unless only some queues are chosen.
 
     `running_id` returns the running cluster's id, and is called only if the directory has backups of several clusters.
     `of_definitions`, `of_tasks` and `of_messages` say which parts will be restored. For messages alone, only the
-    backups that have those of the chosen queues count.
+    backups that have some count.
 
     Raises OperationRefused, naming the candidates, if only the operator can choose.
     """
-    if of_messages is not None and not of_definitions:
-        backups = _with_messages(backups, of_messages)
+    if of_messages and not of_definitions:
+        backups = with_messages(backups)
+    latest, *earlier = in_order(backups, running_id)
+    for generation in earlier:
+        if lost := retention.losses(generation, latest, of_definitions=of_definitions, of_tasks=of_tasks):
+            raise _undecided(f"the newest backup, {latest.path}, has less than {generation.path} ({', '.join(lost)})")
+    if of_messages:
+        _check_messages(latest, earlier)
+    return latest.path
+
+
+def _check_messages(latest: BackupGeneration, earlier: Sequence[BackupGeneration]) -> None:
+    """Refuse the newest backup if it has failed to read messages, or if a purge before it has removed most."""
+    previous = next((other for other in earlier if any(queue.is_saved for queue in other.index or ())), None)
+    if previous and not retention.covers(latest, previous):
+        raise _undecided(
+            f"the newest backup, {latest.path}, lacks messages that {previous.path} has. You can restore the "
+            "first, and then the second with --only messages"
+        )
+    found = rescues.find([generation.candidate for generation in reversed(earlier)], latest.candidate)
+    before_losses = {rescue.backup for rescue in found if rescue.loss}
+    for generation in earlier:
+        if generation.candidate in before_losses and retention.has_lost_most(generation.messages, latest.messages):
+            raise _undecided(
+                f"the newest backup, {latest.path}, has {latest.messages:,} messages. {generation.path} is from before "
+                f"a purge or a deletion, and has {generation.messages:,}"
+            )
+
+
+def in_order(backups: BackupDirectory, running_id: Callable[[], str]) -> list[BackupGeneration]:
+    """Return the generations among which a restore chooses, the newest first.
+
+    Raises OperationRefused if there is none, or if it is not clear which is the newest.
+    """
     latest, *earlier = _of_one_cluster(backups, running_id)
     if backups.unreadable and backups.unreadable[0].number >= latest.number:
         raise _undecided(f"{backups.unreadable[0].problem}. The newest readable backup is {latest.path}")
     for generation in earlier:
-        if lost := retention.losses(generation, latest, of_definitions=of_definitions, of_tasks=of_tasks):
-            raise _undecided(f"the newest backup, {latest.path}, has less than {generation.path} ({', '.join(lost)})")
         if generation.at > latest.at:  # A clock was set back, or two directories were merged.
             raise _undecided(f"{latest.path} has the highest number, but {generation.path} has a later date")
-    if of_messages is not None and of_messages.is_everything:
-        previous = next((generation for generation in earlier if generation.saved_queues is not None), None)
-        if previous and not retention.covers(latest, previous):
-            raise _undecided(
-                f"the newest backup, {latest.path}, lacks messages that {previous.path} has. You can restore the "
-                "first, and then the second with --only messages"
-            )
-    return latest.path
+    return [latest, *earlier]
 
 
-def _with_messages(backups: BackupDirectory, choice: QueueChoice) -> BackupDirectory:
-    """Return the directory without the generations that lack the messages of a chosen queue."""
-
-    def has_messages(generation: BackupGeneration) -> bool:
-        names = {name for vhost, name in generation.saved_queues or () if choice.vhost in (None, vhost)}
-        return bool(names) and names.issuperset(choice.names)
-
-    generations = list(filter(has_messages, backups.generations))
+def with_messages(backups: BackupDirectory) -> BackupDirectory:
+    """Return the directory without the generations that have read no queue's messages."""
+    generations = [other for other in backups.generations if any(queue.is_saved for queue in other.index or ())]
     if backups.generations and not generations:
-        wanted = f"the messages of {listed(tuple(map(printable, choice.names)))}" if choice.names else "such messages"
-        raise _refusal(
-            f"no backup in {backups.path} has {'messages' if choice.is_everything else wanted}. "
-            "Only `backup --messages` saves any, and none of a classic queue"
-        )
+        raise _refusal(f"no backup in {backups.path} has messages")
     return replace(backups, generations=generations)
 
 
@@ -192,20 +203,14 @@ def _of_one_cluster(backups: BackupDirectory, running_id: Callable[[], str]) -> 
     raise _undecided(f"{backups.path} has backups of several clusters. Their newest are {names}")
 
 
-def _generation(file: Path, number: int, *, is_complete: bool) -> BackupGeneration:
+def _generation(file: Path, number: int, key: Key | None, *, is_complete: bool) -> BackupGeneration:
     """Verify the file, and return its summary. Raises UnusableBackup."""
-    with archive.opened(file) as saved:
+    with archive.opened(file, key) as saved:
         manifest = saved.manifest
         counts = retention.count_rows(saved.contents)
     tasks = manifest.database.tasks if manifest.database else None
     generation = BackupGeneration(file, number, manifest.at, manifest.cluster_id, is_complete, counts, tasks)
-    if saved.saved_queues is None:
-        return generation
-    return replace(
-        generation,
-        saved_queues=frozenset(queue.key for queue in saved.saved_queues if queue.is_saved),
-        omitted_queues=frozenset(queue.key for queue in saved.saved_queues if queue.omission),
-    )
+    return replace(generation, index=saved.saved_queues, loss_record=saved.loss_record)
 
 
 def _undecided(reason: str) -> OperationRefused:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from rmqcluster.base.amounts import size_in_words
+from rmqcluster.base.commands import CONVERT
 from rmqcluster.base.text import printable
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.message_restoring import MessagePlan, TargetQueue
@@ -42,6 +43,12 @@ def failure_warnings(index: Sequence[SavedQueue]) -> Iterator[str]:
     """Yield a warning for each of the first few queues that could not be read."""
     for queue in [queue for queue in index if queue.omission is Omission.FAILED][:NAMED_MAX]:
         yield f"the backup is written, but lacks messages of {_label(queue)}: {printable(queue.problem, 300)}"
+
+
+def gap_warning(gaps: Sequence[SavedQueue]) -> str:
+    """Return the warning about durable classic queues that have messages."""
+    counts = _listed([(queue, _number(queue.left_out)) for queue in gaps])
+    return f"the backup is written, but no backup can hold the messages of classic queues: {counts}. Type:  {CONVERT}"
 
 
 def plan_json(plan: MessagePlan) -> dict[str, object]:

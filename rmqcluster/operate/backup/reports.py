@@ -11,10 +11,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from rmqcluster.base.commands import Command, ToolCommand, shell_word, with_names
+from rmqcluster.base.moments import in_both_zones
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.status.format import duration
+from rmqcluster.deploy.backups.keys import KEY_FILE
 from rmqcluster.operate.backup import message_reports
-from rmqcluster.operate.backup.archive import Archive
+from rmqcluster.operate.backup.backup import Backup
 from rmqcluster.operate.backup.consequences import Consequence, ConsequenceKind, not_saved
 from rmqcluster.operate.backup.contents import COUNTED
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica
@@ -23,7 +25,7 @@ from rmqcluster.operate.backup.restoring import RestorePlan
 from rmqcluster.operate.backup.retention import BackupGeneration, losses
 from rmqcluster.operate.backup.taking import Taken
 
-NO_MESSAGES = "Queued messages are NOT in a backup that is taken without --messages."
+NO_MESSAGES = "Queued messages are NOT in this backup."
 NAMED_MAX = 6  # the most names, or notes of one kind, that the text lists
 _WHY = {
     Effect.KEEP: "as this cluster is configured",
@@ -34,13 +36,42 @@ _WHY = {
 def taken_json(file: Path, taken: Taken) -> dict[str, object]:
     """Return the JSON report of the backup that was written for `file`."""
     report = {"file": str(taken.set_aside or file), "bytes": taken.size_bytes, **taken.manifest.as_json()}
+    report |= {"encrypted": taken.is_encrypted, "directory_included": taken.has_directory}
     report |= {"not_saved": [asdict(consequence) for consequence in not_saved(taken.contents)]}
     report |= message_reports.saved_json(taken.saved_queues) if taken.saved_queues is not None else {}
     report |= _pruned_json(taken.pruned) if taken.pruned else {}
     return report | {"definitions": _counts(taken), "lacking": [str(reference) for reference in taken.lacking]}
 
 
-def incomplete_text(file: Path, taken: Taken) -> str:
+def taken_warnings(file: Path, taken: Taken) -> Iterator[str]:
+    """Yield what the backup lacks, and what else went wrong. That is for standard error, which cron passes on."""
+    if not taken.is_complete:
+        yield _incomplete_text(file, taken)
+    yield from _unread_warnings(file, taken)
+    if taken.gaps:
+        yield message_reports.gap_warning(taken.gaps)
+    if inexact_warning := _inexact_text(taken):
+        yield inexact_warning
+    if taken.unrecorded:
+        state = "whole" if taken.is_complete else "kept"
+        yield f"the backup is {state}, but the metric of its age was not updated: {taken.unrecorded}"
+    yield from _pruned_warnings(taken.pruned) if taken.pruned else ()
+
+
+def _unread_warnings(file: Path, taken: Taken) -> Iterator[str]:
+    """Yield the reasons why messages could not be read."""
+    if taken.no_messages:
+        yield (
+            f"the backup is written, but has NO MESSAGES: {printable(taken.no_messages, 600)}. To do without them, "
+            "add: --no-messages"
+        )
+    else:
+        yield from message_reports.failure_warnings(taken.saved_queues or ())
+    if taken.set_aside and taken.is_complete:
+        yield f"{file} has more, and is unchanged. The new backup is {taken.set_aside}"
+
+
+def _incomplete_text(file: Path, taken: Taken) -> str:
     """Return the message that says what an incomplete backup lacks."""
     names = ", ".join(printable(str(reference), 80) for reference in taken.lacking[:NAMED_MAX])
     place = f" to {taken.set_aside} ({file} is unchanged)" if taken.set_aside else ""
@@ -50,11 +81,8 @@ def incomplete_text(file: Path, taken: Taken) -> str:
     )
 
 
-def inexact_text(taken: Taken) -> str:
-    """Return a warning if restoring this backup may change where messages are routed, and otherwise "".
-
-    It is meant for standard error, which cron passes on.
-    """
+def _inexact_text(taken: Taken) -> str:
+    """Return a warning if restoring this backup may change where messages are routed, and otherwise ""."""
     notes = [note for note in not_saved(taken.contents) if note.kind is not ConsequenceKind.HELD]
     more = f" (and {len(notes) - 1} more like it)" if len(notes) > 1 else ""
     return f"a restore may change where messages go: {printable(notes[0].text, 600)}{more}" if notes else ""
@@ -67,7 +95,7 @@ def taken_text(file: Path, taken: Taken) -> str:
     counts = ", ".join(f"{section} {count}" for section, count in _counts(taken).items())
     return "\n".join(
         [
-            f"{file} is written: {taken.size_bytes:,} bytes, mode 600. It holds password hashes: keep it secret.",
+            f"{file} is written: {taken.size_bytes:,} bytes, mode 600. {_secrecy(taken)}",
             f"definitions: {counts}",
             f"task database: {f'tasks {dumped.tasks}' if dumped else f'not included ({taken.no_database})'}",
             *_notes(not_saved(taken.contents)),
@@ -77,8 +105,15 @@ def taken_text(file: Path, taken: Taken) -> str:
     )
 
 
-def pruned_warnings(pruned: Pruned) -> Iterator[str]:
-    """Yield the warnings about pruning a backup directory. They are meant for standard error, which cron passes on."""
+def _secrecy(taken: Taken) -> str:
+    if not taken.is_encrypted:
+        return "It is not encrypted, and holds password hashes: keep it secret."
+    directory = "holds" if taken.has_directory else "lacks"
+    return f"It {directory} the cluster's directory. It is encrypted: keep a copy of {KEY_FILE} elsewhere."
+
+
+def _pruned_warnings(pruned: Pruned) -> Iterator[str]:
+    """Yield the warnings about pruning a backup directory."""
     if protected := pruned.plan.protected:
         lost = ", ".join(losses(protected[0], pruned.new))
         yield (
@@ -88,13 +123,16 @@ def pruned_warnings(pruned: Pruned) -> Iterator[str]:
     if not pruned.new.cluster_id:
         yield "no backup was deleted, because the brokers have no cluster id. They get it when they are provisioned"
     for file in pruned.unreadable:
-        yield f"a file does not count as a backup, and stays until you delete it: {file.problem}"
+        if file.locked_for in (None, pruned.new.cluster_id):  # An earlier cluster's key is rightly not here.
+            yield f"a file does not count as a backup, and stays until you delete it: {file.problem}"
     for path, reason in pruned.undeleted.items():
         yield f"the new backup is written, but {path} could not be deleted: {reason}"
 
 
 def _pruned_lines(pruned: Pruned) -> Iterator[str]:
     yield from (f"deleted: {path}" for path in pruned.deleted)
+    if pruned.plan.pinned:
+        yield f"kept for two weeks, as the last from before a queue lost its messages: {_names(pruned.plan.pinned)}"
     if pruned.plan.foreign:
         yield f"backups of another or an earlier cluster stay until you delete them: {_names(pruned.plan.foreign)}"
 
@@ -104,6 +142,7 @@ def _pruned_json(pruned: Pruned) -> dict[str, list[str]]:
         "deleted": [str(path) for path in pruned.deleted],
         "not_deleted": [str(path) for path in pruned.undeleted],
         "protected": [str(generation.path) for generation in pruned.plan.protected],
+        "before_losses": [str(generation.path) for generation in pruned.plan.pinned],
         "of_other_clusters": [str(generation.path) for generation in pruned.plan.foreign],
         "unreadable": [str(file.path) for file in pruned.unreadable],
     }
@@ -113,7 +152,7 @@ def _names(generations: Iterable[BackupGeneration]) -> str:
     return " ".join(generation.path.name for generation in generations)
 
 
-def plan_json(backup: Archive, plan: RestorePlan) -> dict[str, object]:
+def plan_json(backup: Backup, plan: RestorePlan) -> dict[str, object]:
     """Return the plan of a restore as JSON."""
     messages = message_reports.plan_json(plan.messages) if plan.messages else None
     of_messages = {"age_seconds": _age_seconds(backup), "messages": messages}
@@ -139,11 +178,11 @@ def refused_text(deviation: Deviation) -> str:
     return f"not restored: {deviation.section} {printable(deviation.label, 160)}: {printable(deviation.reason, 500)}"
 
 
-def plan_text(backup: Archive, plan: RestorePlan) -> str:
+def plan_text(backup: Backup, plan: RestorePlan) -> str:
     """Return the plan of a restore as text for the terminal."""
     manifest = backup.manifest
     age = duration(_age_seconds(backup))
-    lines = [f"Backup of {manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}, RabbitMQ {manifest.rabbitmq}, {age} old"]
+    lines = [f"Backup of {in_both_zones(manifest.at)}, RabbitMQ {manifest.rabbitmq}, {age} old"]
     if plan.has_definitions:
         lines += [*_of_brokers(plan), *_notes(plan.consequences)]
     if plan.found is not None and manifest.database is not None:
@@ -181,7 +220,7 @@ def plan_text(backup: Archive, plan: RestorePlan) -> str:
     return "\n".join(lines)
 
 
-def _age_seconds(backup: Archive) -> int:
+def _age_seconds(backup: Backup) -> int:
     return max(0, int((datetime.now(UTC) - backup.manifest.at).total_seconds()))
 
 

@@ -16,8 +16,11 @@ def broker():
 
 
 @pytest.fixture
-def run(broker, tmp_path, monkeypatch, capsys):
-    """Gives the exit code and all output, which never has a secret. Nobody answers a question."""
+def run(broker, tmp_path, monkeypatch, capsys, request):
+    """Gives the exit code and all output, which never has a secret. Nobody answers a question.
+
+    A management API shows no messages. So backups go without them, unless the test has a fixture `queues` for those.
+    """
     for name in list(os.environ):
         if name.startswith(("RMQCLUSTER_", "REDIS_", "RABBITMQ_", "MQ_", "POSTGRES_", "PG")):
             monkeypatch.delenv(name)
@@ -27,6 +30,8 @@ def run(broker, tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("sys.stdin", io.StringIO())
 
     def call(*words):
+        if words[0] == "backup" and "list" not in words and "queues" not in request.fixturenames:
+            words = ("backup", "--no-messages", *words[1:])
         capsys.readouterr()
         code = run_command(words)
         said = capsys.readouterr()

@@ -131,11 +131,13 @@ def test_a_lost_database_keeps_its_generations(broker, run, monkeypatch):
     assert f"{path(5)} is restored" in run(*RESTORE, "--only", "definitions")[1]
 
 
-def test_incomplete_backups_replace_only_each_other(broker, run, two_nights):
+def test_incomplete_backups_replace_only_each_other(broker, run, two_nights, clock):
     broker.declare(bindings=[binding("gone", "orders")])
-    recorded = list(broker.imports)
+    clock.at += timedelta(days=1)
 
-    assert ([run(*BACKUP)[0] for _ in range(3)], numbers(), broker.imports) == ([1, 1, 1], [1, 2, 4, 5], recorded)
+    assert ([run(*BACKUP)[0] for _ in range(3)], numbers()) == ([1, 1, 1], [1, 2, 4, 5])
+    recorded = broker.row("global_parameters", "rmqcluster_backup")["value"]
+    assert (recorded["at"], "lacks exchange" in recorded["failure"]["problem"]) == (NIGHT.timestamp(), True)
     assert str(path(2)) in run(*RESTORE)[1]
 
 
