@@ -69,7 +69,7 @@ def test_its_advice_works_as_printed(operator: Operator) -> None:
 
 
 def test_it_is_backed_up_and_restored(operator: Operator) -> None:
-    backup = operator.json("backup backup.zip")
+    backup = operator.json("backup backup.zip --no-messages")
 
     assert backup["cluster_id"] == operator.json("status")["cluster_id"]
     assert operator.json("restore backup.zip --plan")["definitions"] == []

@@ -143,12 +143,12 @@ def test_provision_plans_with_a_file_of_this_host(operator: Operator) -> None:
 
 
 def test_a_backup_is_a_file_of_this_host(operator: Operator) -> None:
-    backup = operator.json("backup backup.zip")
+    backup = operator.json("backup backup.zip --no-messages")
     plan = operator.json("restore backup.zip --plan")
 
     assert " ".join(sorted(backup)) == (
-        "at bytes cluster_id database definitions file internal_exchanges_included is_exact lacking "
-        "messages_included not_saved rabbitmq rmqcluster"
+        "at bytes cluster_id database definitions directory_included encrypted file internal_exchanges_included "
+        "is_exact lacking messages_included not_saved rabbitmq rmqcluster"
     )
     assert zipfile.is_zipfile(operator.directory / "backup.zip")
     assert " ".join(sorted(plan)) == "backup consequences database definitions overwrites refused replicas"

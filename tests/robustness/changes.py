@@ -151,7 +151,7 @@ def back_up_and_restore(life: Life) -> None:
         before = shop.of_the_shop(api)
         greeting = database.wait(life.greetings.await_more(), PATIENCE_SECONDS)
         with life.greetings.until_restored():
-            life.run("backup", file)
+            life.run("backup", file, "--no-messages")
             too_late = life.greetings.await_more()
             assert database.rows("delete from task where id = %s returning id", (greeting.task,))
             for path in (f"vhosts/{shop.THERE}", f"users/{shop.USER}"):

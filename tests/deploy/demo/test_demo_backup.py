@@ -41,7 +41,7 @@ def test_a_new_demo_gets_accounts_queues_and_tasks_of_the_old_one():
             wait_until(lambda: submitter.outcome(running).state == "running", PATIENCE_SECONDS, "it runs")
         before = of_the_shop(api)
         assert not has_backup_age(demo)
-        assert "Queued messages are NOT in a backup" in demo.run("--demo", "backup", str(file))
+        assert "Queued messages are NOT in this backup" in demo.run("--demo", "backup", str(file), "--no-messages")
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
         demo.run("--demo", "clean", "--name", "demo")

@@ -40,9 +40,9 @@ def test_a_cleaned_stack_gets_its_accounts_queues_and_tasks_back(deployed, run, 
         with Tasks(server.url) as tasks:
             task = tasks.submit("hello", "Ada")
         broker.declare(users=[user("ada", "ada")], queues=[queue("odd"), queue("orders")])
-        code, out, err = run("backup", "b.zip", **outside)
+        code, out, err = run("backup", "b.zip", "--no-messages", **outside)
         assert (code, err, "task database: tasks 1" in out) == (0, "", True)
-        nightly = ("backup", "kept", "--keep", "1")
+        nightly = ("backup", "kept", "--keep", "1", "--no-messages")
         assert ([run(*nightly)[0] for _ in range(2)], len(os.listdir("kept"))) == ([0, 0], 1)
 
         broker.found("second")

@@ -46,7 +46,7 @@ def test_a_backup_is_private_says_what_it_lacks_and_is_noted_in_the_brokers(brok
     code, said = run(*BACKUP)
 
     assert (code, stat.S_IMODE(FILE.stat().st_mode), os.listdir()) == (0, 0o600, ["b.zip"])
-    assert "Queued messages are NOT in a backup" in said
+    assert "Queued messages are NOT in this backup" in said
     assert "task database: not included (neither RMQCLUSTER_DATABASE_URL" in said
     with ZipFile(FILE) as packed, archive.opened(FILE) as found:
         assert json.loads(packed.read("definitions.json"))["users"] == broker.definitions["users"]
@@ -155,7 +155,7 @@ def test_a_changed_byte_anywhere_is_noticed(saved):
         (lambda whole: whole[: len(whole) // 2], "is truncated"),
         (lambda whole: b"", "is truncated"),
         (lambda whole: whole.replace(b"manifest", b"manifold"), "was altered"),
-        (lambda whole: whole.replace(b"format 1", b"format 3"), "Update rmqcluster"),
+        (lambda whole: whole.replace(b"format 1", b"format 4"), "Update rmqcluster"),
     ],
 )
 def test_a_spoiled_file_is_refused_before_any_change(broker, run, saved, spoil, words):

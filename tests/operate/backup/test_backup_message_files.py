@@ -29,7 +29,7 @@ class Queues:
 
     def __init__(self, broker):
         self.broker = broker
-        self.messages = {"orders": [b"first", b"second"], "mails": [b"third"], "legacy": [b"?"] * 4}
+        self.messages = {"orders": [b"first", b"second"], "mails": [b"third"], "legacy": []}
         self.problems = {}
         broker.declare(queues=[queue("orders"), queue("mails"), queue("legacy", **{"x-queue-type": "classic"})])
 
@@ -74,7 +74,7 @@ def numbers():
 
 def test_what_is_left_out_is_named_with_its_count_in_the_result_and_in_the_file(broker, run, queues):
     broker.declare(queues=[queue("tasks.normal")], exchanges=[exchange(LANDMARK)])
-    queues.messages["tasks.normal"] = [b"offer"]
+    queues.messages |= {"tasks.normal": [b"offer"], "legacy": [b"?"] * 4}
     queues.problems["mails"] = "it has no leader"
 
     code, output = run("backup", "b.zip", "--messages", "--only", "definitions")
@@ -99,7 +99,8 @@ def test_a_new_cluster_gets_the_messages_and_only_then_continues_the_backups(run
 
 def test_only_backups_with_the_same_queues_displace_one_with_messages(run, queues):
     run(*NIGHTLY, "--messages")
-    for more in ((), (), ("--messages", "--queue", "mails"), ("--messages", "--queue", "mails"), ()):
+    none, some = ("--no-messages",), ("--queue", "mails")
+    for more in (none, none, some, some, none):
         assert run(*NIGHTLY, *more)[0] == 0
     assert numbers() == [1, 4, 5, 6]
     assert "lacks messages that" in run("restore", "kept")[1]
@@ -113,7 +114,7 @@ def test_only_backups_with_the_same_queues_displace_one_with_messages(run, queue
 def test_a_file_with_messages_is_not_replaced_by_one_that_lacks_them(run, queues):
     run("backup", "b.zip", "--messages")
     saved = Path("b.zip").read_bytes()
-    assert "Add --messages" in run("backup", "b.zip")[1]
+    assert "Add --messages" in run("backup", "b.zip", "--no-messages")[1]
     queues.problems["orders"] = "it has no leader"
     assert run("backup", "b.zip", "--messages")[0] == 1
     assert Path("b.zip").read_bytes() == saved
@@ -121,7 +122,7 @@ def test_a_file_with_messages_is_not_replaced_by_one_that_lacks_them(run, queues
 
 
 def test_only_a_backup_with_messages_has_the_format_that_earlier_releases_refuse(run, queues):
-    run("backup", "plain.zip")
+    run("backup", "plain.zip", "--no-messages")
     run("backup", "full.zip", "--messages")
     assert [b"format 1 " in Path(name).read_bytes()[-100:] for name in ("plain.zip", "full.zip")] == [True, False]
 
@@ -165,7 +166,7 @@ def test_a_damaged_file_is_refused_before_anything_changes(broker, run, queues, 
 @pytest.mark.parametrize(
     ("words", "code", "reason"),
     [
-        ("backup c.zip --queue orders", ExitCode.USAGE, "add --messages"),
+        ("backup c.zip --only definitions --queue orders", ExitCode.USAGE, "add --messages"),
         ("backup c.zip --messages --queue absent", ExitCode.USAGE, "no queue absent"),
         ("backup c.zip --messages --vhost absent", ExitCode.USAGE, "no queue in virtual host absent"),
         ("backup c.zip --messages --queue legacy", 1, "is a classic queue"),
@@ -191,7 +192,7 @@ def test_the_plan_is_shown_although_the_queues_have_messages(run):
 
     code, output = run("restore", "b.zip", "--plan")
 
-    assert code == 1
+    assert code == 0
     assert output.index("s old") < output.index("/fog orders (2, behind 2)") < output.index("add: --add")
 
 
@@ -204,11 +205,12 @@ def test_another_series_is_refused(broker, run, queues):
 
 
 @pytest.mark.parametrize("readings_with_room", [0, 3])
-def test_a_disk_that_is_or_gets_full_is_left_with_nothing(run, queues, monkeypatch, readings_with_room):
+def test_a_disk_that_is_or_gets_full_gets_only_the_definitions(run, queues, monkeypatch, readings_with_room):
     readings = [GIB] * readings_with_room
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=readings.pop() if readings else 2**20))
-    assert "Make room" in run(*NIGHTLY, "--messages")[1]
-    assert list(Path("kept").iterdir()) == []
+    code, output = run(*NIGHTLY)
+    assert (code, "Make room" in output, numbers()) == (1, True, [1])
+    assert b"third" not in next(Path("kept").iterdir()).read_bytes()
 
 
 def test_the_disk_alarm_is_kept_clear_only_of_a_member_that_may_share_the_disk():
@@ -227,6 +229,6 @@ def test_an_upgrade_learns_of_the_last_backup_with_all_messages(run, queues):
     run(*NIGHTLY, "--messages", "--queue", "mails")
     assert sentence().startswith("No backup has the messages")
     run(*NIGHTLY, "--messages")
-    run(*NIGHTLY)
+    run(*NIGHTLY, "--no-messages")
     assert sentence().startswith("The newest backup with messages is 1h00m old")
     assert sentence("4.1.3") == ""

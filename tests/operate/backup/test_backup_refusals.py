@@ -126,7 +126,8 @@ def test_a_backup_reports_what_stays_undefined_but_not_what_was_just_deleted(bro
 
 def test_an_incomplete_backup_replaces_no_file(broker, run):
     assert run(*BACKUP)[0] == 0
-    whole, recorded = FILE.read_bytes(), list(broker.imports)
+    whole, record = FILE.read_bytes(), broker.row("global_parameters", "rmqcluster_backup")["value"]
+    record["at"] = 1
     broker.declare(queues=[queue("orders")], bindings=[binding("gone", "orders")])
     first, second = (FILE.resolve().with_name(f"b.incomplete-{number}.zip") for number in (1, 2))
 
@@ -138,7 +139,8 @@ def test_an_incomplete_backup_replaces_no_file(broker, run):
 
     assert f'"file": "{second}"' in run(*BACKUP, "--json")[1]
     assert (FILE.read_bytes(), first.read_bytes(), second.stat().st_mode & 0o777) == (whole, kept, 0o600)
-    assert broker.imports == recorded  # the metric goes on showing the age of FILE
+    # The metric goes on showing the age of FILE.
+    assert broker.row("global_parameters", "rmqcluster_backup")["value"]["at"] == 1
     with archive.opened(second) as saved:
         assert [row["name"] for row in saved.contents.rows("queues")] == ["orders"]
 

@@ -77,7 +77,7 @@ def test_messages_and_definitions_go_to_this_host_and_back(place, between, own, 
     place.queue("a", messages=[*numbered(1200), *ODD])
 
     assert run("messages", "export", "a", "a.jsonl", "--remove")[:2] == (0, "moved 1,203 messages of a to a.jsonl\n")
-    assert run("backup", "b.zip")[0] == 0
+    assert run("backup", "b.zip", "--only", "definitions")[0] == 0
     assert place.channel.queue_delete("a").method.message_count == 0
     assert run("restore", "b.zip", "--yes")[0] == 0
     assert run("messages", "import", "a", "a.jsonl")[:2] == (0, "published 1,203 messages to a\n")
