@@ -22,8 +22,10 @@ KEY_FILE = "backup.key"
 POINTS_KEY_FILE = "backup-points.key"
 AGE_HEADER = b"age-encryption.org/v1\n"  # how everything encrypted begins
 _FILE_BYTES_MAX = 64 * 1024
+_FIRST_COMMENT = "# This key opens the restore points and backups of an rmqcluster."
 _RECIPIENT_LABEL = "# The directory is sealed to:"
-_RECIPIENT_LINE = re.compile(rf"{re.escape(_RECIPIENT_LABEL)}\s*(\S*)")
+_IDENTITY = re.compile(r"AGE-SECRET-KEY-1[0-9A-Z]*")
+_RECIPIENT = re.compile(rf"{re.escape(_RECIPIENT_LABEL)}\s*(\S*)")
 
 
 class Undecryptable(CommandFailed):
@@ -131,7 +133,7 @@ class Keys:
 
     def as_text(self) -> str:
         """Return the content of a key file, which `age --decrypt --identity` also takes."""
-        lines = ["# This key opens the restore points and backups of an rmqcluster.", self.points.identity.value]
+        lines = [_FIRST_COMMENT, self.points.identity.value]
         if self.directory is not None:
             lines += ["# This key opens the cluster's directory in them. Keep this file away from the cluster's hosts."]
             lines += [self.directory.identity.value]
@@ -151,10 +153,12 @@ def parse_keys(text: str, name: str) -> Keys:
     recipient = ""
     for number, line in enumerate(map(str.strip, text.split("\n")), 1):
         try:
-            if match := _RECIPIENT_LINE.match(line):
+            if match := _RECIPIENT.search(line):
                 recipient = str(_age().x25519.Recipient.from_str(match[1]))
-            elif line and not line.startswith("#"):
-                found.append(Key(Secret(str(_age().x25519.Identity.from_str(line)))))
+            # A password manager's field may have joined all lines into one, which then looks like a comment.
+            is_joined = line.startswith(_FIRST_COMMENT)
+            words = _IDENTITY.findall(line) if is_joined else [] if line.startswith("#") else line.split()
+            found += [Key(Secret(str(_age().x25519.Identity.from_str(word)))) for word in words]
         except (_age().IdentityError, _age().RecipientError, UnicodeError):
             raise _unusable(name, f"line {number} is damaged, or is not a key of age") from None
     if len(found) not in (1, 2):
