@@ -88,7 +88,8 @@ def restore(
     keys = keys_of(deployment, key_file)
     with ended_in_order(), ExitStack() as stack:
         if file is not None:
-            source = stack.enter_context(sources.from_path(site, file, keys and keys.points, only, options.choice))
+            key = keys.points if keys else None
+            source = stack.enter_context(sources.from_path(site, file, key, only, options.choice))
         elif options.choice.is_everything:
             source = point_choice.whole(stack.enter_context(points_of(deployment, keys)), wanted, only)
         else:

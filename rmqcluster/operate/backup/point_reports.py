@@ -1,26 +1,17 @@
 """Formats the list of restore points, as text and as JSON."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.commands import Command
 from rmqcluster.base.text import printable
-from rmqcluster.cluster.core.points import Gap, GapKind
+from rmqcluster.cluster.status.backups import gap_words
 from rmqcluster.cluster.status.format import aligned
 from rmqcluster.operate.backup.batches import SavedQueue
 from rmqcluster.operate.backup.point_list import ListedPoint, PointList
 
 Queues = Mapping[ListedPoint, Sequence[SavedQueue]]  # what each point has of the chosen queues
-_LACKING: Mapping[str, str] = {
-    GapKind.CLASSIC: "classic queues' messages",
-    GapKind.SERIES: "all messages",
-    GapKind.UNREADABLE: "unreadable queues' messages",
-    GapKind.CONVERSION: "queues in conversion",
-    GapKind.DEFINITIONS: "some definitions",
-    GapKind.TASKS: "the task database",
-    GapKind.DIRECTORY: "the cluster's directory",
-}
 
 
 def list_json(found: PointList, queues: Queues | None) -> dict[str, object]:
@@ -69,7 +60,7 @@ def list_lines(found: PointList, queues: Queues | None) -> Iterator[str]:
 def gap_lines(point: ListedPoint) -> Iterator[str]:
     """Yield what a point lacks, each with its details."""
     for gap in point.summary.gaps:
-        yield _lacking(gap) + (f": {printable(gap.detail, 300)}" if gap.detail else "")
+        yield printable(gap_words(gap), 400)
 
 
 def _totals(point: ListedPoint) -> tuple[str, ...]:
@@ -89,9 +80,5 @@ def _of_queues(queues: Sequence[SavedQueue] | None) -> tuple[str, str]:
 
 
 def _notes(point: ListedPoint) -> str:
-    lacking = ", ".join(map(_lacking, point.summary.gaps))
+    lacking = ", ".join(printable(gap_words(replace(gap, detail=""))) for gap in point.summary.gaps)
     return "; ".join(filter(None, (printable(point.pin, 120), lacking and f"lacks {lacking}")))
-
-
-def _lacking(gap: Gap) -> str:
-    return _LACKING.get(gap.kind, printable(gap.kind, 40)) + (f" ({gap.messages:,})" if gap.messages else "")
