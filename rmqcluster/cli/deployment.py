@@ -35,6 +35,8 @@ class ClusterDeployment(ABC, Generic[Target]):
     refuse, with the `advice` for that command.
     """
 
+    encrypts_backup_files = True  # whether a manual backup gets the cluster's key, if there is one
+
     def __init__(self, target: Target) -> None:
         self.target = target
 

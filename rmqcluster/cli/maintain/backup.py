@@ -79,7 +79,7 @@ def backup(
         raise click.UsageError("--queue and --vhost choose messages; add --messages")
     site = site_of(deployment)
     with _failure_recorded(site):
-        keys = keys_of(deployment, key_file)
+        keys = keys_of(deployment, key_file) if key_file or deployment.encrypts_backup_files else None
         sealed = deployment.sealed_directory(keys) if keys and keys.directory_recipient else None
         options = BackupOptions(only is None, None, keys.points if keys else None, sealed)
         code = run_backup(site, file, options, as_json=as_json, keep=keep, messages=choice if with_messages else None)
