@@ -163,6 +163,19 @@ def sftp_server(
         server.stop()
 
 
+@contextmanager
+def small_disk(directory: Path, size_bytes: int) -> Iterator[None]:
+    """Create a directory that is a file system of this size."""
+    directory.mkdir(parents=True)
+    argv = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "none", directory]
+    if subprocess.run(argv, check=False, capture_output=True).returncode:
+        pytest.skip("needs the right to mount")
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", directory], check=True)
+
+
 def ssh_key(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
     """Create a private key, and its public one beside it, unless they exist."""
     if not path.exists():

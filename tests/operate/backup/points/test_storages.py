@@ -1,7 +1,6 @@
 """Each storage keeps the same promises, on a real file system, MinIO and sshd."""
 
 import os
-import subprocess
 import threading
 import traceback
 from collections.abc import Iterator
@@ -22,7 +21,7 @@ from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.operate.backup.points.rig import KEY
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.points import add_point, records, records_of, restored
-from tests.support.storage_servers import StorageServer, s3_server, sftp_server, ssh_key
+from tests.support.storage_servers import StorageServer, s3_server, sftp_server, small_disk, ssh_key
 
 SERVERS = {"s3": s3_server, "sftp": sftp_server}
 REMOTE = [pytest.param(kind, marks=pytest.mark.slow) for kind in SERVERS]
@@ -50,18 +49,6 @@ def storage(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Storage]
         destination = request.getfixturevalue(request.param).destination(f"{tmp_path.name}/deeper")
     with closing(open_storage(destination)) as storage:
         yield storage
-
-
-@contextmanager
-def small_disk(directory: Path, size_bytes: int) -> Iterator[None]:
-    directory.mkdir(parents=True)
-    argv = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "none", directory]
-    if subprocess.run(argv, check=False, capture_output=True).returncode:
-        pytest.skip("needs the right to mount")
-    try:
-        yield
-    finally:
-        subprocess.run(["umount", "--lazy", directory], check=True)
 
 
 def failure_of(storage: Storage) -> str:
