@@ -128,6 +128,22 @@ def answer(session: Session, request: str, argument: Any) -> Any:
     return REQUESTS[request](first_known(session, with_majority), argument)
 
 
+@dataclass(frozen=True, slots=True)
+class _ConnectedBroker(_Broker):
+    """A broker to which the caller has a connection, so that no program has to be started."""
+
+    evaluate_there: Callable[[str], Any]
+
+    def evaluate(self, expression: str) -> Any:
+        return self.evaluate_there(expression)
+
+
+def read_through(session: Session, evaluate: Callable[[str], Any]) -> dict[str, object]:
+    """Answer the request "read", with exact rows, from the one broker in which `evaluate` evaluates expressions."""
+    api = InsideAdminApi(session.settings, "the connection", evaluate)
+    return _read(_ConnectedBroker(session, "", api, evaluate), [EXACT_ROWS])
+
+
 def _read(broker: _Broker, extras: Collection[str] | None) -> dict[str, object]:
     """Return the cluster's contents, in the form that `contents.parse_contents` reads."""
     api = broker.api
