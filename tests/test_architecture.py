@@ -210,6 +210,7 @@ MAY_USE_SUBPROCESS = {
     "base/process/programs.py",
     *("base/process/children.py", "base/process/launch.py", "deploy/demo/services.py"),  # programs that keep running
     *("deploy/hosts/ssh.py", "operate/backup/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
+    "operate/backup/points/piped.py",  # likewise, and kept open between calls
     "deploy/hosts/data_move.py",  # a program that the agent's later requests ask about
     "broker/node/relay.py",  # a conversation over a socket
     "deploy/hosts/login_shell.py",  # a filter between pipes, which imports nothing of ours
