@@ -23,7 +23,7 @@ class Bound:
     def __init__(self, storage: Storage, limit_bytes: int) -> None:
         self._storage = storage
         self._limit_bytes = limit_bytes
-        self._admitted_bytes = limit_bytes  # the estimated size of what was last admitted
+        self._admitted_bytes: int | None = None  # the estimated size of what was admitted since the last point
         self._cautious_bytes = limit_bytes
         self._cautious_points = 0
 
@@ -38,22 +38,25 @@ class Bound:
     def too_large(self, estimates: Mapping[K, int], usable_bytes: int) -> set[K]:
         """Return the keys to leave out, the largest first, so that the rest fits."""
         capacity = min(usable_bytes, self._cautious_bytes) if self._cautious_points else usable_bytes
-        self._admitted_bytes = sum(estimates.values())
+        admitted_bytes = sum(estimates.values())
         left_out = set()
         for key in sorted(estimates, key=estimates.__getitem__, reverse=True):
-            if self._admitted_bytes > capacity:
+            if admitted_bytes > capacity:
                 left_out.add(key)
-                self._admitted_bytes -= estimates[key]
+                admitted_bytes -= estimates[key]
+        self._admitted_bytes = admitted_bytes
         return left_out
 
     def exceeded(self, usable_bytes: int) -> PointTooLarge:
-        """Return the error for a point that has not fitted. Each one halves what is admitted, so attempts soon end."""
-        self._cautious_bytes = self._admitted_bytes // 2
-        self._cautious_points = CAUTIOUS_POINTS
+        """Return the error for a point that has not fitted. If estimates had admitted it, the next gets half."""
+        if self._admitted_bytes is not None:
+            self._cautious_bytes = self._admitted_bytes // 2
+            self._cautious_points = CAUTIOUS_POINTS
         return PointTooLarge(
             f"a point does not fit into the {size_in_words(usable_bytes)} that {self._storage} has for messages. "
             f"Set {BACKUP_TO.name}, or raise {BACKUP_LOCAL_LIMIT.name} and make room on that disk"
         )
 
     def note_point(self) -> None:
+        self._admitted_bytes = None
         self._cautious_points = max(0, self._cautious_points - 1)

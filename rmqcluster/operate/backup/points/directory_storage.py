@@ -109,7 +109,7 @@ class DirectoryStorage:
             for directory in (temporary.parent, path.parent):
                 _create(directory)
             try:
-                with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+                with temporary.open("xb") as file:  # It is encrypted, and the operator may be another user.
                     for start in range(0, len(data), CHUNK_BYTES):
                         file.write(data[start : start + CHUNK_BYTES])
                         progress.step()
@@ -136,7 +136,7 @@ class DirectoryStorage:
 def _create(directory: Path) -> None:
     if not directory.is_dir():
         _create(directory.parent)
-        directory.mkdir(0o700, exist_ok=True)
+        directory.mkdir(exist_ok=True)
         sync_directory(directory.parent)
 
 

@@ -22,7 +22,8 @@ FORMAT = 1
 LABEL = "format.json"
 POINTS = "points"
 PACKS = "packs"
-_NAME = re.compile(rf"{POINTS}/([0-9]{{10}})|{PACKS}/([0-9]{{10}})-[0-9a-f]{{16}}")
+_NUMBER = r"(?:[0-9]{10}|[1-9][0-9]{10,})"
+_NAME = re.compile(rf"{POINTS}/{_NUMBER}|{PACKS}/{_NUMBER}-[0-9a-f]{{16}}")
 _SAMPLE_BYTES = 64 * 1024
 
 
@@ -72,7 +73,7 @@ def is_ours(name: str) -> bool:
 
 def number_of(name: str) -> int:
     """Return the number of the point for which a manifest or a pack was written."""
-    return int(name.partition("/")[2][:10])
+    return int(name.partition("/")[2].partition("-")[0])
 
 
 def compressed(data: bytes) -> bytes:

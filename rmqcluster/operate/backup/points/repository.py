@@ -68,7 +68,7 @@ class Repository:
 
     def sizes(self, folder: str) -> dict[str, int]:
         """Return the sizes of our objects in a folder."""
-        return {name: size for name, size in sorted(self.storage.list(folder).items()) if objects.is_ours(name)}
+        return {name: size for name, size in self.storage.list(folder).items() if objects.is_ours(name)}
 
     def listing(self) -> Listing:
         """Read the manifests. One that is damaged hides no other."""
@@ -87,7 +87,7 @@ class Repository:
             if exists:  # Otherwise it has just expired.
                 known[entry] = finding
         self._known = known
-        findings = {objects.number_of(name): known[name, size] for name, size in sorted(known)}
+        findings = dict(sorted((objects.number_of(name), found) for (name, _), found in known.items()))
         is_labelled = label is not None and label[1] == self.key.fingerprint
         is_unreadable = all(isinstance(found, Damaged) for found in findings.values())
         if not is_labelled and is_unreadable and (label is not None or findings):

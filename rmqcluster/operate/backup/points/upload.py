@@ -11,7 +11,7 @@ from rmqcluster.operate.backup.points.manifests import PointManifest
 from rmqcluster.operate.backup.points.object_reader import in_parallel
 from rmqcluster.operate.backup.points.objects import Damaged, Stored
 from rmqcluster.operate.backup.points.repository import Repository
-from rmqcluster.operate.backup.points.storage import Storage, StorageFull
+from rmqcluster.operate.backup.points.storage import Storage, StorageFailed, StorageFull
 
 K = TypeVar("K")
 
@@ -123,6 +123,12 @@ class Upload:
 
     def _put(self, data: bytes) -> Stored:
         stored = objects.new_reference(self.number, data)
-        self.storage.put(stored.name, data)
+        try:
+            self.storage.put(stored.name, data)
+        except StorageFailed as error:
+            # A first point may take hours, and would have to begin again.
+            if isinstance(error, StorageFull) or not self.uploaded_bytes:
+                raise
+            self.storage.put(stored.name, data)
         self.uploaded_bytes += len(data)
         return stored

@@ -44,7 +44,6 @@ def test_each_point_in_a_directory_restores_its_own_messages(tmp_path: Path) -> 
         add_point(PointWriter(storage, KEY), backlog)
 
     assert restored(storage, KEY) == RESTORED
-    assert {path.stat().st_mode & 0o077 for path in tmp_path.rglob("*")} == {0}
 
 
 def test_a_point_has_all_that_went_into_it() -> None:

@@ -1,6 +1,8 @@
 """Each storage keeps the same promises, on a real file system, MinIO and sshd."""
 
 import os
+import subprocess
+import sys
 import threading
 import traceback
 from collections.abc import Iterator
@@ -10,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.deploy.backups.destination import DirectoryDestination
+from rmqcluster.deploy.backups.destination import DirectoryDestination, configured_destination
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.backup.message_choice import DiskSpace
 from rmqcluster.operate.backup.points.objects import Damaged
@@ -19,7 +21,7 @@ from rmqcluster.operate.backup.points.patience import STUCK_MAX, Patience, Stall
 from rmqcluster.operate.backup.points.storage import Storage, StorageFailed, StorageFull
 from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.operate.backup.points.rig import KEY
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 from tests.support.points import add_point, records, records_of, restored
 from tests.support.storage_servers import StorageServer, s3_server, sftp_server, small_disk, ssh_key
 
@@ -27,6 +29,22 @@ SERVERS = {"s3": s3_server, "sftp": sftp_server}
 REMOTE = [pytest.param(kind, marks=pytest.mark.slow) for kind in SERVERS]
 BACKLOG = {"orders": {1: os.urandom(300_000), 2: b"second"}}
 MIB = 2**20
+WRITE_FOREVER = """
+import os
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.deploy.backups.destination import configured_destination
+from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.operate.backup.points import draft
+from rmqcluster.operate.backup.points.opening import open_storage
+from rmqcluster.operate.backup.points.writer import PointWriter
+from tests.support.points import add_point
+draft.PACK_BYTES = 1  # one pack for each message
+writer = PointWriter(open_storage(configured_destination(os.environ)), Key(Secret(os.environ["KEY"])))
+while True:
+    backlog = {"orders": {int.from_bytes(os.urandom(7)): os.urandom(300_000) for _ in range(3)}}
+    print(add_point(writer, backlog).number, flush=True)
+    writer.expire()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -271,6 +289,41 @@ def test_an_unusable_private_key_is_explained(sftp: StorageServer, tmp_path: Pat
     ):
         with pytest.raises(ConfigurationError, match=problem):
             open_storage(sftp.destination(BACKUP_SSH_KEY_FILE=str(path)))
+
+
+def test_an_operator_can_read_what_the_services_user_has_written(tmp_path: Path) -> None:
+    before = os.umask(0o022)
+    try:
+        open_storage(DirectoryDestination(tmp_path)).put("points/1", b"encrypted")
+    finally:
+        os.umask(before)
+
+    assert [(tmp_path / name).stat().st_mode & 0o777 for name in ("points", "points/1")] == [0o755, 0o644]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["directory", *SERVERS])
+def test_a_writer_that_is_really_killed_loses_no_point(
+    kind: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    settings = {"BACKUP_TO": str(tmp_path)} if kind == "directory" else dict(request.getfixturevalue(kind).settings)
+    settings["BACKUP_TO"] += "/killed"
+    environment = os.environ | settings | {"KEY": KEY.identity.value}
+
+    with closing(open_storage(configured_destination(settings))) as storage:
+        for _ in range(5):
+            with child_process([sys.executable, "-c", WRITE_FOREVER], env=environment, stdout=subprocess.PIPE) as child:
+                number = int(child.stdout.readline())
+                packs = storage.list("packs").keys()
+                wait_until(lambda packs=packs: storage.list("packs").keys() - packs, PATIENCE_SECONDS, "it uploads")
+                child.kill()
+            found = restored(storage, KEY)
+            assert number in found
+            assert {len(messages["orders"]) for messages in found.values()} == {3}
+        PointWriter(storage, KEY).expire()
+
+        assert len(storage.list("packs")) == 3 * len(restored(storage, KEY))
+        assert storage.list("unfinished") == {}
 
 
 def test_a_directory_syncs_a_file_before_it_has_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

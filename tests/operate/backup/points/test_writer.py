@@ -132,6 +132,29 @@ def test_a_writer_that_wakes_after_its_number_has_expired_leaves_no_point() -> N
     assert restored(storage, KEY) == {5: {}}
 
 
+def test_one_dropped_connection_does_not_cost_a_long_upload() -> None:
+    backlog = {"orders": messages(0, 12)}
+    storage, writer = with_points()
+
+    def drop(method: str, _: str) -> None:
+        if method == "put" and [call[0] for call in storage.calls].count("put") == 3:
+            raise StorageFailed("the connection was reset")
+
+    storage.before = drop
+    add_point(writer, backlog)
+
+    assert restored(storage, KEY) == {1: records(backlog)}
+
+
+def test_a_stray_file_with_the_highest_number_hides_no_later_point() -> None:
+    storage, writer = with_points({})
+    storage.objects["points/9999999999"] = b"stray"
+
+    add_point(writer, {}, START)
+
+    assert list(restored(storage, KEY)) == [1, 10**10]
+
+
 def test_a_manifest_whose_answer_was_lost_counts() -> None:
     storage, writer = with_points({})
     put_if_absent = storage.put_if_absent
@@ -373,6 +396,15 @@ class TestLocalBound:
         assert failures == 1
         assert list(restored(storage, KEY).values()) == [records(small)] * 10
         assert storage.peak_bytes <= self.LIMIT
+
+    def test_an_old_estimate_does_not_keep_small_queues_out(self) -> None:
+        writer = PointWriter(MemoryStorage(), KEY, self.LIMIT)
+        writer.begin().too_large({"small": 0, "huge": 0})
+        add_point(writer, {})
+        with pytest.raises(PointTooLarge):
+            add_point(writer, {"huge": messages(0, 30)})
+
+        assert writer.begin().too_large({"small": 300 * KIB, "huge": 900 * KIB}) == {"huge"}
 
     def test_a_lowered_limit_is_reached_through_a_point_without_messages(self) -> None:
         backlog = {"orders": messages(0, 30)}
