@@ -34,6 +34,7 @@ class Shop:
         monkeypatch.setattr(taking, "MessageSource", lambda *_: self)
         monkeypatch.setattr(BackupSite, "survey", lambda *_: self._survey())
         monkeypatch.setattr(message_restoring, "carry_out", self._restore)
+        monkeypatch.setattr(message_restoring, "forget_positions", lambda *_: None)
         monkeypatch.setitem(brokers.REQUESTS, "losses", lambda *_: self._loss_record().as_json())
 
     def wait(self, **length):
@@ -79,7 +80,7 @@ class Shop:
         for batch in backup.batches():
             if batch.queue in names:
                 self.messages.setdefault(names[batch.queue], []).append(bytes(batch.records))
-        return plan.messages
+        return message_restoring.WrittenMessages(plan.messages)
 
     def _loss_record(self):
         since = (self.now - DAY).timestamp()

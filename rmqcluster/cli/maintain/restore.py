@@ -16,7 +16,7 @@ from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, waiting_for, warn
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
-from rmqcluster.operate.backup import point_choice, reports, restoring, sources
+from rmqcluster.operate.backup import message_reports, point_choice, reports, restore_mark, restoring, sources
 from rmqcluster.operate.backup.backup import Backup
 from rmqcluster.operate.backup.choosing import REFUSED
 from rmqcluster.operate.backup.contents import QueueName
@@ -49,6 +49,7 @@ _WITH_SECONDS = re.compile(r"\d:\d\d:\d\d")
 @click.option("--into", metavar="NAME", help="Put the messages of --queue into this queue. It is declared if missing.")
 @click.option("--add", is_flag=True, help="Restore messages also to queues that have some, behind those.")
 @click.option("--start-over", is_flag=True, help="Restore all messages, instead of continuing an interrupted restore.")
+@click.option("--abandon", is_flag=True, help="Give up an unfinished restore, so that restore points are made again.")
 @KEY
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
@@ -67,6 +68,7 @@ def restore(
     into: str | None = None,
     add: bool = False,
     start_over: bool = False,
+    abandon: bool = False,
     key_file: Path | None = None,
 ) -> int:
     """Restore a restore point, or the backup FILE, into the running cluster. It asks before it overwrites anything.
@@ -76,6 +78,10 @@ def restore(
     in yours. A restore may be interrupted and run again.
     """
     options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over)
+    if abandon:
+        if file is not None or at is not None or only is not None or options != RestoreOptions():
+            raise click.UsageError("--abandon restores nothing, so it takes no backup and no choice")
+        return _abandon(site_of(deployment), RunOptions(plan, yes, as_json))
     if into is not None and len(set(queues)) != 1:
         raise click.UsageError("--into needs exactly one --queue")
     if only in (DEFINITIONS, TASKS) and options != RestoreOptions():
@@ -96,6 +102,23 @@ def restore(
             found = stack.enter_context(points_of(deployment, keys))
             source = point_choice.for_queues(site, found, wanted, options.choice)
         return run_restore(site, source, only, options, RunOptions(plan, yes, as_json), skip_refused=skip_refused)
+
+
+def _abandon(site: BackupSite, run: RunOptions) -> int:
+    """Remove the mark of an unfinished restore, if there is one."""
+    is_unfinished = restore_mark.is_unfinished(site.contents())
+    text = "a restore is unfinished, so no restore point is made" if is_unfinished else "no restore is unfinished"
+    if is_unfinished and not run.only_plan:
+        confirm(Question("The cluster will be backed up as it is, half restored. Continue?"), run)
+        restore_mark.clear(site)
+        text = "done: the restore is given up. What it has restored stays"
+    echo_json({"was_unfinished": is_unfinished}) if run.as_json else click.echo(text)
+    return int(ExitCode.OK)
+
+
+def _say_how_to_continue(source: RestoreSource) -> None:
+    if source.argument:  # The half-restored queues may be in a newer backup by then.
+        warn(f"To continue from the same backup, begin the command with:  {Command(f'restore {source.argument}')}")
 
 
 def run_restore(
@@ -128,11 +151,16 @@ def run_restore(
         with waiting_for("the restore", warn) as say:
             restored = restoring.carry_out(site, backup, restore_plan, say)
     except (RmqclusterError, KeyboardInterrupt, SystemExit):
-        if source.argument:  # The half-restored queues may be in a newer backup by then.
-            warn(f"To continue from the same backup, begin the command with:  {Command(f'restore {source.argument}')}")
+        _say_how_to_continue(source)
         raise
-    for warning in (*map(reports.refused_text, restored.refused), *map(reports.left_text, restored.replicas)):
+    for warning in (
+        *map(reports.refused_text, restored.refused),
+        *map(reports.left_text, restored.replicas),
+        *map(message_reports.shifted_text, restored.shifted_streams),
+    ):
         warn(warning)
+    if restored.failed_queues:
+        _say_how_to_continue(source)
     error = restoring.unfinished(restore_plan, restored)
     if source.offer and source.offer.emptied and options.into is None and not error:
         sources.record_refill(site, source.offer)
@@ -142,6 +170,8 @@ def run_restore(
             "refused": [reports.deviation_json(deviation) for deviation in refused],
             "tasks_restored": restored.has_tasks,
             "messages_restored": restored.messages,
+            "failed_queues": [[*queue, problem] for queue, problem in restored.failed_queues.items()],
+            "shifted_streams": [[*stream.key, stream.least, stream.most] for stream in restored.shifted_streams],
         }
         echo_json({"outcome": "incomplete" if error else "done", **document, **result})
     if error:

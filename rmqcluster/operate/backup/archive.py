@@ -12,7 +12,7 @@ import json
 import os
 import stat
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
@@ -127,10 +127,10 @@ class Archive:
         except (OSError, *_UNREADABLE) as error:
             raise CommandFailed(f"{DIRECTORY} cannot be read from the backup: {error}") from error
 
-    def batches(self) -> Iterator[Batch]:
-        """Yield the batches of messages. Raises CommandFailed if one cannot be read."""
+    def batches(self, queues: Collection[int] | None = None) -> Iterator[Batch]:
+        """Yield the batches of all queues, or of those with these numbers. Raises CommandFailed for a damaged one."""
         try:
-            yield from self._batches()
+            yield from (batch for batch in self._batches() if queues is None or batch.queue in queues)
         except (OSError, *_UNREADABLE) as error:
             raise CommandFailed(f"{MESSAGES} cannot be read from the backup: {error}") from error
 

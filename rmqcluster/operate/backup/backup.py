@@ -1,6 +1,6 @@
 """What a restore reads: a backup file (`archive.Archive`) or a restore point (`points.point.Point`)."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Protocol
 
 from rmqcluster.operate.backup.archive import Manifest
@@ -23,8 +23,11 @@ class Backup(Protocol):
     def checksum(self) -> str:
         """Tells it from every other backup, so that an interrupted restore continues only from the same one."""
 
-    def batches(self) -> Iterator[Batch]:
-        """Yield the batches of messages, always in the same order. Raises CommandFailed if one cannot be read."""
+    def batches(self, queues: Collection[int] | None = None) -> Iterator[Batch]:
+        """Yield the batches of all queues, or of those with these numbers, always in the same order.
+
+        Raises CommandFailed if one cannot be read.
+        """
 
     def count_messages(self, skipped: int = 0) -> list[int]:
         """Check every batch, and return each saved queue's number of messages after the first `skipped` batches.

@@ -270,7 +270,10 @@ def _of_shovels(running: Inventory, parameters: Iterable[Row]) -> Iterator[Conse
             vhost = row.get("vhost", "")
             queue = row["value"].get("src-queue")
             queues = (queue,) if isinstance(queue, str) else ()
-            text = f"the shovel {row.get('name')} starts at once, and takes the messages from its source"
+            text = f"the shovel {row.get('name')} starts, and takes the messages from its source"
+            arguments = row["value"].get("src-consumer-args")
+            offset = arguments.get("x-stream-offset", "next") if isinstance(arguments, dict) else "next"
+            text += "" if offset == "next" else f". As at each of its starts, it reads the stream again from {offset}"
             yield Consequence(
                 ConsequenceKind.SHOVEL, vhost, text, queues, any((vhost, name) in running.queues for name in queues)
             )

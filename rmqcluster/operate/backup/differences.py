@@ -6,7 +6,7 @@ A restore adds and overwrites definitions but deletes none, and the running clus
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any
@@ -32,6 +32,8 @@ from rmqcluster.operate.backup.references import Reference, all_defined, defined
 _OF_THE_CLUSTER = ("cluster_name", "cluster_tags", "internal_cluster_id", "imported_definition_hash_value")
 _IMMUTABLE = ("queues", "exchanges")  # an import cannot change an existing one
 _FEATURE = {"parameters": "component", "exchanges": "type"}  # by section: the field whose value may need a plugin
+_UPSTREAM = "federation-upstream"
+_FEDERATING = (_UPSTREAM, "federation-upstream-set")  # both the components of parameters, and the keys of policies
 
 
 class Effect(StrEnum):
@@ -141,6 +143,28 @@ def _impossible(
     if EXACT in row and is_ambiguous(row) and not running.is_exact:
         return f"its arguments have types that only RabbitMQ's own tools can write: {running.why_inexact}"
     return ""
+
+
+def movers(planned: Iterable[Deviation], running: Inventory) -> list[Deviation]:
+    """Return the written rows that start a shovel or a federation link.
+
+    A policy starts a link only where an upstream exists already. Elsewhere the upstream does.
+    """
+    federated_vhosts = {row.get("vhost") for row in running.rows("parameters") if row.get("component") == _UPSTREAM}
+
+    def is_mover(section: str, row: Row) -> bool:
+        if section == "policies" and row.get("vhost") in federated_vhosts and isinstance(row.get("definition"), dict):
+            return any(key in row["definition"] for key in _FEDERATING)
+        return section == "parameters" and row.get("component") in ("shovel", *_FEDERATING)
+
+    return [change for change in planned if change.effect in WRITTEN and is_mover(change.section, change.row)]
+
+
+def without_movers(planned: list[Deviation], running: Inventory) -> list[Deviation]:
+    """Return the deviations with every row skipped that would start a shovel or a federation link."""
+    skipped = movers(planned, running)
+    reason = "a rehearsal starts no shovel or federation link"
+    return [replace(change, effect=Effect.SKIP, reason=reason) if change in skipped else change for change in planned]
 
 
 def needs_refused(lacking: Reference) -> str:

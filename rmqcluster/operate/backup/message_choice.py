@@ -1,6 +1,6 @@
 """Which queues' messages a command is to save or restore, and what the running cluster says about its queues."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
@@ -53,16 +53,32 @@ class DiskSpace(NamedTuple):
     limit_bytes: int  # the free space at which its alarm blocks all publishers
 
 
+class Position(NamedTuple):
+    """How far an unfinished restore has come with one queue."""
+
+    messages: int  # how many of the saved ones it has written
+    shifts: Sequence[int] | None  # the least and the most that a stream's offsets have grown; None if none were saved
+    is_drained: bool  # Consumers or a delay explain why restored messages have left the queue.
+
+
+def parse_positions(answer: Mapping[str, Any]) -> dict[str, dict[QueueName, Position]]:
+    """Return the queues' positions in a broker's answer, by the id of each unfinished restore."""
+    return {
+        restore: {(vhost, name): Position(*facts) for vhost, name, *facts in rows}
+        for restore, rows in answer["positions"].items()
+    }
+
+
 @dataclass(frozen=True, slots=True)
 class BacklogSurvey:
     """The queues and disks of the running cluster."""
 
     queues: Mapping[QueueName, LiveQueue]
     disks: list[DiskSpace]
-    positions: Mapping[str, int]  # how many batches each unfinished restore has passed, by its id
+    positions: Mapping[str, Mapping[QueueName, Position]]  # by the id of each unfinished restore
 
     @classmethod
     def of(cls, answer: Mapping[str, Any]) -> Self:
         """Parse the answer to the request "survey"."""
         queues = {(vhost, name): LiveQueue(*facts) for vhost, name, *facts in answer["queues"]}
-        return cls(queues, [DiskSpace(*disk) for disk in answer["disks"]], answer["positions"])
+        return cls(queues, [DiskSpace(*disk) for disk in answer["disks"]], parse_positions(answer))

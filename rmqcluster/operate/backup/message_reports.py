@@ -6,14 +6,17 @@ from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.commands import CONVERT
 from rmqcluster.base.text import printable
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
-from rmqcluster.operate.backup.message_restoring import MessagePlan, TargetQueue
+from rmqcluster.operate.backup.message_restoring import MessagePlan, ShiftedStream, TargetQueue
 
 NAMED_MAX = 6
 NOTICED = (
-    "Messages that were consumed since the backup come again. TTLs and delivery counts start again, and no message is "
-    "marked as redelivered."
+    "Messages that were consumed since the backup come again. Delivery counts start again, and no message is marked as "
+    "redelivered. TTLs start again too, but nothing expires within an hour, except in delay queues."
 )
-STREAMS = "A stream's offsets and timestamps may change, and the offsets that its consumers had stored are gone."
+STREAMS = (
+    "A stream that is empty gets its entries' offsets and times back, and those that its consumers had stored, unless "
+    "the backup is from rmqcluster 0.18.2 or earlier."
+)
 _WHY = {
     Omission.TYPE: "only quorum queues and streams can be read unnoticed",
     Omission.NOT_CHOSEN: "not chosen",
@@ -86,6 +89,16 @@ def plan_lines(plan: MessagePlan) -> Iterator[str]:
         yield NOTICED
     if any(target.saved.type == "stream" for target in plan.targets):
         yield STREAMS
+
+
+def shifted_text(stream: ShiftedStream) -> str:
+    """Return the line that tells by how much a stream's offsets have grown."""
+    shift = f"{stream.least:,}" if stream.least == stream.most else f"{stream.least:,} to {stream.most:,}"
+    return (
+        f"the stream {printable(' '.join(stream.key), 120)} had other entries, so the restored ones have offsets that "
+        f"are higher by {shift}. The offsets that consumers had stored in it are translated, unless they have a newer "
+        f"one. To an offset from the backup's time that an application keeps itself, add {stream.least}"
+    )
 
 
 def _count(target: TargetQueue) -> str:

@@ -1,4 +1,7 @@
-"""Plans and carries out a restore: the definitions, the task database, the queues' replicas, and last the messages.
+"""Plans and carries out a restore: the definitions, the task database, the queues' replicas, and the messages.
+
+Shovels and federation links start last. Otherwise they would overtake the restored messages, or pass on a stream's
+entries a second time.
 
 What is left to do in the brokers follows from comparing backup and cluster again, so a restore that was killed is
 simply run again. The task database is not compared: each run that includes it loads it again, unless it continues
@@ -6,7 +9,7 @@ with the messages. Throughout, `only` is the value of `--only`: DEFINITIONS, TAS
 """
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC
 from functools import partial
@@ -18,15 +21,15 @@ from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, RmqclusterError
-from rmqcluster.operate.backup import consequences, differences, directory, message_restoring
-from rmqcluster.operate.backup.archive import Archive, Dumped
+from rmqcluster.operate.backup import consequences, differences, message_restoring, restore_mark
+from rmqcluster.operate.backup.archive import Dumped
+from rmqcluster.operate.backup.backup import Backup
 from rmqcluster.operate.backup.brokers import EXACT_ROWS, EXCHANGE_TYPES
 from rmqcluster.operate.backup.consequences import Consequence
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, QueueName, Row
 from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica, deviations, missing_replicas
-from rmqcluster.operate.backup.message_choice import QueueChoice
-from rmqcluster.operate.backup.message_restoring import MessagePlan, RestoreOptions
+from rmqcluster.operate.backup.message_restoring import MessagePlan, RestoreOptions, ShiftedStream
 from rmqcluster.operate.backup.references import Reference, defined, needed
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import conversion_obstacle, record
@@ -37,9 +40,10 @@ TASKS = "tasks"
 MESSAGES = "messages"
 SETTLE_SECONDS = 60.0  # how long imported rows may take to appear
 POLL_SECONDS = 1.0
+NAMED_MAX = 6  # the most queues that an error names
 AGAIN = "What was restored stays; to continue, run the same command again"
 WITHOUT_TASKS = " with --only definitions, as the tasks are restored"
-THEN_MESSAGES = ", and then with --only messages"
+WITHOUT_THEM = "To go on without them, restore with --only definitions, and then with only --abandon"
 SKIP = "To go on without what is refused, add: --skip-refused"
 # Addresses are removed from errors, because RabbitMQ quotes a refused shovel's URI with its password.
 _ADDRESS = re.compile(r"://\S*")
@@ -61,10 +65,17 @@ class RestorePlan:
     skip_refused: bool = False
     consequences: Sequence[Consequence] = ()
     messages: MessagePlan | None = None  # None if none are restored
+    movers: Sequence[Deviation] = ()  # those of `deviations` that are written only after the messages
+    options: RestoreOptions = RestoreOptions()  # noqa: RUF009 - it is frozen
 
     @property
     def has_definitions(self) -> bool:
         return self.only in (None, DEFINITIONS)
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether the operator has asked for all of the backup."""
+        return self.only is None and self.options.choice.is_everything
 
     @property
     def refused(self) -> list[Deviation]:
@@ -109,33 +120,24 @@ class Restored:
     refused: list[Deviation] = field(default_factory=list)  # by RabbitMQ, in addition to those in the plan
     replicas: list[NewReplica] = field(default_factory=list)  # not added, since only RabbitMQ's own tools can
     messages: int = 0
-    awaits_messages: bool = False  # It includes messages, and has not come to them.
+    failed_queues: Mapping[QueueName, str] = field(default_factory=dict)  # why each lacks some of its messages
+    shifted_streams: Sequence[ShiftedStream] = ()
+    has_messages: bool = False  # It includes messages.
 
     @property
     def again(self) -> str:
         """The advice on how to continue this restore.
 
         Once the database is loaded, the advice leaves it out: loading it again would drop new tasks, and run the
-        unfinished ones once more.
+        unfinished ones once more. A restore with messages leaves it out by itself.
         """
-        return AGAIN + (WITHOUT_TASKS + THEN_MESSAGES * self.awaits_messages if self.has_tasks else "")
-
-
-def newest_in(site: BackupSite, path: Path, only: str | None, choice: QueueChoice | None = None) -> Path:
-    """Return the backup to restore from the directory `path`. Raises OperationRefused if the choice is not clear."""
-    return directory.newest(
-        directory.read(path),
-        lambda: site.contents().cluster_id,
-        of_definitions=only in (None, DEFINITIONS),
-        of_tasks=only in (None, TASKS),
-        of_messages=(choice or QueueChoice()) if only in (None, MESSAGES) else None,
-    )
+        return AGAIN + (WITHOUT_TASKS if self.has_tasks and not self.has_messages else "")
 
 
 def plan(
     site: BackupSite,
-    file: Path,
-    backup: Archive,
+    file: Path | str,
+    backup: Backup,
     only: str | None,
     *,
     skip_refused: bool = False,
@@ -146,7 +148,9 @@ def plan(
     Raises an error for any failure that can be foreseen, except for what the plan itself shows: refused definitions,
     and queues that have messages (see `check_unoccupied`).
     """
+    options = options or RestoreOptions()
     differing: list[Deviation] = []
+    movers: list[Deviation] = []
     replicas: list[NewReplica] = []
     side_effects: list[Consequence] = []
     dumped = backup.manifest.database
@@ -159,7 +163,7 @@ def plan(
         messages = _of_messages(site, backup, site.contents(), options, None)
     elif only != TASKS:
         running = site.contents(EXACT_ROWS, EXCHANGE_TYPES)
-        differing, side_effects = _of_brokers(site, backup.contents, running)
+        differing, side_effects = _of_brokers(site, backup.contents, running, options)
         replicas = missing_replicas(backup.contents, running)
         _check_members(
             running, {deviation.section for deviation in differing if deviation.effect in WRITTEN}, grows=bool(replicas)
@@ -167,10 +171,12 @@ def plan(
         if only is None and any(queue.messages for queue in backup.saved_queues or ()):
             coming = _queues_in([deviation for deviation in differing if deviation.effect in WRITTEN])
             messages = _of_messages(site, backup, running, options, coming)
-            if messages.position is not None and _has_tasks_of(running, backup):
+            movers = differences.movers(differing, running)
+            if restore_mark.is_unfinished(running) and _has_tasks_of(running, backup):
                 dumped = None  # Loading them again would drop the tasks that were submitted since.
+    planned = RestorePlan(only, differing, replicas, None, None, skip_refused, side_effects, messages, movers, options)
     if only in (DEFINITIONS, MESSAGES) or dumped is None:
-        return RestorePlan(only, differing, replicas, None, None, skip_refused, side_effects, messages)
+        return planned
     database = site.database()
     if isinstance(database, str):
         refusal_note = next(
@@ -182,7 +188,7 @@ def plan(
         )
     facts = database.facts()
     _check_database(file, dumped, facts)
-    return RestorePlan(only, differing, replicas, database, facts, skip_refused, side_effects, messages)
+    return replace(planned, database=database, found=facts)
 
 
 def check_unoccupied(planned: RestorePlan) -> None:
@@ -192,7 +198,7 @@ def check_unoccupied(planned: RestorePlan) -> None:
 
 
 def _of_messages(
-    site: BackupSite, backup: Archive, running: Inventory, options: RestoreOptions | None, coming: set[QueueName] | None
+    site: BackupSite, backup: Backup, running: Inventory, options: RestoreOptions, coming: set[QueueName] | None
 ) -> MessagePlan:
     """Plan the restore of the messages. See `message_restoring.plan`."""
     if running.parameter(JOURNAL):
@@ -202,24 +208,28 @@ def _of_messages(
     except (ConfigurationError, OperationRefused) as error:
         error.args = (f"{error}. To restore no messages, add: --only definitions",)
         raise
-    return message_restoring.plan(backup, running, survey, options or RestoreOptions(), coming)
+    return message_restoring.plan(backup, running, survey, options, coming)
 
 
 def _queues_in(rows: Sequence[Deviation]) -> set[QueueName]:
     return {(deviation.row["vhost"], deviation.row["name"]) for deviation in rows if deviation.section == "queues"}
 
 
-def _has_tasks_of(running: Inventory, backup: Archive) -> bool:
+def _has_tasks_of(running: Inventory, backup: Backup) -> bool:
     """Tell whether an unfinished restore has loaded this backup's tasks."""
     return running.parameter(BACKUP_PARAMETER).get("tasks_of") == int(backup.manifest.at.timestamp())
 
 
-def _of_brokers(site: BackupSite, saved: Inventory, running: Inventory) -> tuple[list[Deviation], list[Consequence]]:
+def _of_brokers(
+    site: BackupSite, saved: Inventory, running: Inventory, options: RestoreOptions
+) -> tuple[list[Deviation], list[Consequence]]:
     """Return the definitions that differ from the backup, and the side effects of restoring them."""
     # During a conversion a queue may be absent for a moment, and only the conversion may declare it.
     if running.parameter(JOURNAL):
         raise _refusal(conversion_obstacle())
     planned = deviations(saved, running, site.ask("plugins", None))
+    if options.is_rehearsal:
+        planned = differences.without_movers(planned, running)
     limited_vhosts = {limit.vhost for limit in consequences.new_limits(running, planned)}
     queues = [(vhost, name) for vhost, name in running.queues if vhost in limited_vhosts]
     backlogs = site.backlogs(queues) if queues and running.is_exact else {}
@@ -233,54 +243,80 @@ def _of_brokers(site: BackupSite, saved: Inventory, running: Inventory) -> tuple
     return planned, side_effects
 
 
-def carry_out(site: BackupSite, backup: Archive, agreed: RestorePlan, say: Callable[[str], None]) -> Restored:
+def carry_out(site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callable[[str], None]) -> Restored:
     """Carry out the plan that the operator has agreed to, and return what was done.
 
     The tasks are restored even if RabbitMQ refuses definitions. `unfinished` tells whether the result is a failure.
     """
-    restored = Restored(awaits_messages=agreed.messages is not None)
-    manifest = backup.manifest
+    restored = Restored(has_messages=agreed.messages is not None)
     try:
-        if agreed.changes_brokers:
-            restored.refused = _restore_definitions(site, backup.contents, agreed, say)
-        if agreed.database and agreed.found and manifest.database:
-            say("restoring the task database")
-            taken_at = f"{manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}"
-            has_tasks = bool(manifest.database.schema)
-            overwrite = not agreed.found.is_empty
-            agreed.database.load(backup.dump(), has_tasks=has_tasks, taken=taken_at, overwrite=overwrite)
-            restored.has_tasks = True
-        if agreed.only is None and restored.has_tasks:
-            # Note whose tasks these are, so that a later run with `--only definitions` can complete this restore.
-            record(site, {**site.contents().parameter(BACKUP_PARAMETER), "tasks_of": int(manifest.at.timestamp())})
+        if agreed.is_whole and (agreed.changes_brokers or agreed.database):
+            restore_mark.put(site, backup.manifest.cluster_id, int(backup.manifest.at.timestamp()))
+        if agreed.messages and not agreed.is_blocked:
+            message_restoring.hold_queues(site, agreed.messages)
+        if agreed.changes_brokers and (rows := _before_messages(agreed)):
+            say("restoring the definitions")
+            restored.refused = _restore_definitions(site, backup.contents, rows)
+        _restore_tasks(site, backup, agreed, restored, say)
         if agreed.changes_brokers:
             restored.replicas = _add_replicas(site, backup.contents, say)
+        if agreed.messages and unfinished(agreed, restored) is None:
+            written = message_restoring.carry_out(site, backup, agreed.messages, _queues_in(restored.refused), say)
+            restored.messages = written.messages
+            restored.failed_queues = written.problems
+            restored.shifted_streams = written.shifted
+        if agreed.movers and unfinished(agreed, restored) is None:
+            say("starting the shovels and federation links")
+            restored.refused += _restore_definitions(site, backup.contents, agreed.movers)
+        if unfinished(agreed, restored) is None:
+            _end(site, backup, agreed)
     except (BrokerUnavailable, CommandFailed) as error:
         raise type(error)(f"{error}. {restored.again}") from error
-    if unfinished(agreed, restored) is not None:
-        return restored
-    try:
-        if agreed.messages:
-            refused = _queues_in(restored.refused)
-            restored.messages = message_restoring.carry_out(site, backup, agreed.messages, refused, say)
-        if _is_whole(backup, agreed):
-            _continue_backups(site, backup, agreed.only)
-    except (BrokerUnavailable, CommandFailed) as error:
-        raise type(error)(f"{error}. {AGAIN if agreed.messages else restored.again}") from error
     return restored
 
 
-def _is_whole(backup: Archive, agreed: RestorePlan) -> bool:
+def _before_messages(agreed: RestorePlan) -> list[Deviation]:
+    """Return the rows to write, except for the movers."""
+    later = set(map(_key, agreed.movers))
+    return [row for row in agreed.deviations if row.effect in WRITTEN and _key(row) not in later]
+
+
+def _restore_tasks(
+    site: BackupSite, backup: Backup, agreed: RestorePlan, restored: Restored, say: Callable[[str], None]
+) -> None:
+    """Load the task database, if the plan includes it."""
+    manifest = backup.manifest
+    if not (agreed.database and agreed.found and manifest.database):
+        return
+    say("restoring the task database")
+    taken_at = f"{manifest.at.astimezone(UTC):%Y-%m-%d %H:%M:%SZ}"
+    has_tasks = bool(manifest.database.schema)
+    agreed.database.load(backup.dump(), has_tasks=has_tasks, taken=taken_at, overwrite=not agreed.found.is_empty)
+    restored.has_tasks = True
+    if agreed.only is None:
+        # Note whose tasks these are, so that a later run can complete this restore without loading them again.
+        record(site, {**site.contents().parameter(BACKUP_PARAMETER), "tasks_of": int(manifest.at.timestamp())})
+
+
+def _end(site: BackupSite, backup: Backup, agreed: RestorePlan) -> None:
+    """End a restore that has done all that it was to do. The positions go last, so that no step repeats a message."""
+    if _leaves_nothing(backup, agreed) and not agreed.options.is_rehearsal:
+        _continue_backups(site, backup, agreed.only)
+    if agreed.messages:
+        message_restoring.forget_positions(site, agreed.messages)
+
+
+def _leaves_nothing(backup: Backup, agreed: RestorePlan) -> bool:
     """Tell whether this restore leaves nothing of the backup to be restored into the brokers."""
     if any(queue.messages for queue in backup.saved_queues or ()):
-        return agreed.messages is not None and agreed.messages.options.choice.is_everything
-    return agreed.changes_brokers
+        return agreed.messages is not None and agreed.options.choice.is_everything
+    return agreed.changes_brokers and agreed.options.choice.is_everything
 
 
 def unfinished(agreed: RestorePlan, done: Restored) -> RmqclusterError | None:
-    """Return the error with which the restore ends if definitions were refused without the operator's consent.
+    """Return the error with which the restore ends if it is unfinished, and otherwise None.
 
-    Otherwise return None.
+    It is unfinished if a queue lacks messages, or if definitions were refused without the operator's consent.
     """
     if agreed.is_blocked:
         error_type = ConfigurationError if any(deviation.plugin for deviation in agreed.refused) else OperationRefused
@@ -288,22 +324,28 @@ def unfinished(agreed: RestorePlan, done: Restored) -> RmqclusterError | None:
         if done.has_tasks:
             return error_type(f"no definition was restored: {summary}. {done.again}. {SKIP}")
         return error_type(f"refused, nothing was changed: {summary}. {SKIP}")
+    if done.failed_queues:
+        return CommandFailed(_failure_text(agreed, done))
     if done.refused and not agreed.skip_refused:
         return CommandFailed(f"RabbitMQ refused {len(done.refused)} of the definitions. {done.again}. {SKIP}")
     return None
 
 
-def _restore_definitions(
-    site: BackupSite, saved: Inventory, agreed: RestorePlan, say: Callable[[str], None]
-) -> list[Deviation]:
-    """Import the planned rows, and return those that RabbitMQ has refused or ignored.
+def _failure_text(agreed: RestorePlan, done: Restored) -> str:
+    failures = [f"{printable(' '.join(key), 120)} ({problem})" for key, problem in done.failed_queues.items()]
+    more = f" and {len(failures) - NAMED_MAX:,} more queues" if len(failures) > NAMED_MAX else ""
+    waiting = ". Shovels and federation links are not started yet" if agreed.movers else ""
+    return (
+        f"{done.messages:,} messages were restored, but not all of those of {', '.join(failures[:NAMED_MAX])}{more}"
+        f"{waiting}. {done.again}{f'. {WITHOUT_THEM}' if agreed.is_whole else ''}"
+    )
+
+
+def _restore_definitions(site: BackupSite, saved: Inventory, to_write: Sequence[Deviation]) -> list[Deviation]:
+    """Import these rows, and return those that RabbitMQ has refused or ignored.
 
     It waits for the added rows to appear, except for those that `_may_be_unseen`. Overwritten rows are not checked.
     """
-    to_write = [deviation for deviation in agreed.deviations if deviation.effect in WRITTEN]
-    if not to_write:
-        return []
-    say("restoring the definitions")
     refused = import_rows(to_write, partial(site.ask, "declare"))
     awaited_keys = {_key(deviation) for deviation in to_write} - {_key(deviation) for deviation in refused}
 
@@ -346,7 +388,7 @@ def _add_replicas(site: BackupSite, saved: Inventory, say: Callable[[str], None]
     return [replica for replica in missing if replica.kind != "quorum"]
 
 
-def _continue_backups(site: BackupSite, backup: Archive, only: str | None) -> None:
+def _continue_backups(site: BackupSite, backup: Backup, only: str | None) -> None:
     """Record that this cluster continues the backup's cluster, once the whole backup has been restored.
 
     Its own backups may then replace that file, and that file counts as its last backup unless it has a newer one.
@@ -359,6 +401,8 @@ def _continue_backups(site: BackupSite, backup: Archive, only: str | None) -> No
         at = max(int(manifest.at.timestamp()), last_backup_at if isinstance(last_backup_at, int) else 0)
         kept = {name: value for name, value in backup_record.items() if name == "messages_at"}
         record(site, {**kept, "at": at, "continues": manifest.cluster_id})
+        if restore_mark.is_unfinished(running):
+            restore_mark.clear(site)
 
 
 def _check_members(running: Inventory, sections: set[str], *, grows: bool) -> None:
@@ -368,7 +412,7 @@ def _check_members(running: Inventory, sections: set[str], *, grows: bool) -> No
         raise _refusal(f"queues get their replicas only while all members run. Start {', '.join(down_members)}")
 
 
-def _check_database(file: Path, dumped: Dumped, facts: DatabaseFacts) -> None:
+def _check_database(file: Path | str, dumped: Dumped, facts: DatabaseFacts) -> None:
     """Refuse a dump that comes from a newer rmqcluster or a newer PostgreSQL."""
     if dumped.schema and dumped.schema not in revisions():
         raise _refusal(f"the tasks in {file} have schema {dumped.schema}, of a newer rmqcluster. Update this one")

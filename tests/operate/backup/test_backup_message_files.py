@@ -50,11 +50,16 @@ class Queues:
         return {"saved": saved}
 
     def restore(self, _, argument, operator):
+        if argument["step"] != "write":
+            return {}
         parts = list(iter(operator.read, b""))
+        positions = {}
         for part in parts:
             (batch,) = read_batches(io.BytesIO(part[POSITION.size :]).read)
-            self.messages.setdefault(argument["targets"][str(batch.queue)][1], []).append(batch.records)
-        return {"messages": len(parts)}
+            name = argument["targets"][str(batch.queue)]["name"]
+            self.messages.setdefault(name, []).append(batch.records)
+            positions[name] = ["/fog", name, POSITION.unpack_from(part)[0] + batch.messages, None, False]
+        return {"messages": len(parts), "problems": {}, "positions": {argument["restore"]: list(positions.values())}}
 
     def lose_all(self):
         self.broker.found("second")
@@ -93,7 +98,8 @@ def test_a_new_cluster_gets_the_messages_and_only_then_continues_the_backups(run
     assert queues.messages == {}
     assert "another cluster" in run(*NIGHTLY, "--messages")[1]
     assert run("restore", "kept", "--only", "messages")[0] == 0
-    assert queues.messages == {"mails": [b"third"], "orders": [b"first", b"second"]}
+    restored = {name: b"".join(batches) for name, batches in queues.messages.items()}
+    assert restored == {"mails": b"third", "orders": b"firstsecond"}
     assert run(*NIGHTLY, "--messages")[0] == 0
 
 
