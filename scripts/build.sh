@@ -4,6 +4,7 @@
 # These come from the environment or from .env (ENV_FILE), which BUILD_PYTHON reads, by default that of .venv:
 #   IMAGE=name:tag     what the image is called; rmqcluster:latest
 #   TASKS=1            builds the schedulers' image too: SCHEDULER_IMAGE, rmqcluster-scheduler:latest
+#   BACKUP=1           builds the backup service's image too: BACKUP_IMAGE, rmqcluster-backup:latest
 #   WORKER_APP=module  builds the workers' image with the code in WORKER_APP_FROM, which is relative to BUILD_DIRECTORY
 #   REGISTRY=host/path pushes it there, and the stack is deployed by the digest that the registry gives
 # STANDIN, BUILD_NETWORK and DEBIAN_MIRROR come from the environment only: see docs/swarm.md.
@@ -67,6 +68,19 @@ version=$(docker run --rm --network none --log-driver none --entrypoint python3 
 say "it has RabbitMQ $version"
 if [[ -n $RABBITMQ_SERIES && $version != "$RABBITMQ_SERIES".* ]]; then
   say "warning: that is not RABBITMQ_SERIES=$RABBITMQ_SERIES: ${RABBITMQ_BASE:+RABBITMQ_BASE wins, and }$base has no other"
+fi
+
+if [[ -n $BACKUP ]]; then
+  ours+=("${BACKUP_IMAGE:-rmqcluster-backup:latest}")
+  say "building ${ours[-1]}"
+  below=$image
+  if [[ $(docker run --rm --network none --log-driver none --entrypoint sh "$image" -c 'command -v apk || true') == */apk ]]; then
+    below=rmqcluster-backup-base:latest
+    say "its library for encryption has no wheel for Alpine, so it is built on the Ubuntu variant of this series"
+    ubuntu=$(STANDIN='' RABBITMQ_BASE="rabbitmq:$(cut -d. -f1,2 <<<"$version")-management" scripts/images.sh broker)
+    build --build-arg "BASE=${ubuntu#*=}" --tag "$below"
+  fi
+  build --file image/backup.Dockerfile --build-arg "MEMBER=$below" --tag "${ours[-1]}"
 fi
 
 if [[ -z ${REGISTRY:-} ]]; then

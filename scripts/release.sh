@@ -28,15 +28,16 @@ wheel() {
 }
 
 images() {
-  local member=rmqcluster:$version scheduler=rmqcluster-scheduler:$version series archive
+  local member=rmqcluster:$version scheduler=rmqcluster-scheduler:$version backup=rmqcluster-backup:$version series archive
   series=$(sed -n 's/^RABBITMQ_SERIES=//p' .env.example)
   # build.sh fails if a base that was named cannot be pulled.
   env -u STANDIN -u REGISTRY -u ENV_FILE TASKS=1 IMAGE="$member" SCHEDULER_IMAGE="$scheduler" \
-    RABBITMQ_BASE="${RABBITMQ_BASE:-rabbitmq:$series-management}" scripts/build.sh
-  # PostgreSQL's driver is the one package that depends on the architecture.
+    BACKUP=1 BACKUP_IMAGE="$backup" RABBITMQ_BASE="${RABBITMQ_BASE:-rabbitmq:$series-management}" scripts/build.sh
+  # These packages depend on the architecture.
   docker run --rm --network none --entrypoint python3 "$scheduler" -c 'import psycopg, rmqcluster.cli.main'
+  docker run --rm --network none --entrypoint python3 "$backup" -c 'import obstore, paramiko, psycopg, pyrage'
   archive=rmqcluster-$version-images-$(docker image inspect --format '{{.Architecture}}' "$member").tar.gz
-  docker save "$member" "$scheduler" | gzip >"$archive"
+  docker save "$member" "$scheduler" "$backup" | gzip >"$archive"
   install -D -m 644 "$archive" "$1/$archive"
   say "built $1/$archive"
 }

@@ -27,7 +27,7 @@ TRUST_FILE_IN_CONTAINER = "/rmqcluster-ca.pem"
 
 
 def closing(engine: Engine, project: Project) -> str:
-    """Return the end of the output of `up`: the consoles, how to connect, and reminders about TLS."""
+    """Return the end of the output of `up`: the consoles, how to connect, and reminders about backups and TLS."""
     outside = from_outside(engine, project)
     consoles = report.consoles(engine, project.stack)
     lines = [f"Management consoles:  {'  '.join(consoles)}"] if consoles else []
@@ -38,6 +38,7 @@ def closing(engine: Engine, project: Project) -> str:
         lines.append(_for_container(project, outside.trust_file))
         lines += [connecting.celery_notice(outside.celery_options)] if outside.trust_file else []
         lines.append(f"For clients outside Docker, set PUBLISH=1 in .env, and type:  {UP}")
+    lines += [project.backups.setup.closing_line()] if project.backups else []
     return "\n".join([*lines, *tls_stages.reminders(project.tls)])
 
 

@@ -19,6 +19,7 @@ from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.swarm import addresses, opening
 from rmqcluster.cli.swarm.opening import ask, place
+from rmqcluster.cli.swarm.points import BackupSteps
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.rollout import transient
@@ -155,13 +156,13 @@ def roll_out(
         with stack_platform(inside, prepared, "" if options.only_plan else str(UP), say) as platform:
             # Another directory may have deployed the stack while this command waited for an answer.
             opening.refuse_takeover(target, as_written, inside.engine)
+            backup_steps = BackupSteps(target, inside, prepared)
             with waiting_for("the plan", say):
-                plan = _plan(prepared, platform, inside, options)
+                plan = backup_steps.checked(_plan(prepared, platform, inside, options), only_plan=options.only_plan)
                 secret_history = replaced_secrets.read(inside.engine, prepared, platform.observe())
                 to_confirm = taken_over.warnings(inside.engine, prepared, is_reclaiming=options.reclaim_volumes)
-            plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm))
-            if secret_history.returning:
-                plan = replace(plan, warnings=(*plan.warnings, *_about_returning(secret_history.returning, dotenv)))
+            returning = _about_returning(secret_history.returning, dotenv) if secret_history.returning else ()
+            plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm, *returning))
             if plan.steps and not options.as_json:
                 plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, inside.engine)))
             if options.shows_offers:
@@ -177,6 +178,7 @@ def roll_out(
             platform.guard()  # raises if this command has lost the stack's lock
             replaced_secrets.record(inside.engine, inside.stack, secret_history)
             opening.keep_from_git(target.directory)
+            backup_steps.begin()
             publishing.record(dotenv, stack_project.variables, say)
             if options.reclaim_volumes:
                 environment.set_values(dotenv, reclaimed)
@@ -191,9 +193,10 @@ def roll_out(
                 app_definitions.apply(inside, prepared.project, definitions, say)
             with waiting_for("the old workers", say) as progress:
                 drain.await_drained(inside, progress)
+            backup_code = backup_steps.finish()
         code = _say_outcome(inside, target.project.has_tasks, plan, survey, is_brief=True)
         _say_addresses(inside, prepared.project, survey.adopting)
-        return max(code, rollout.report_drift(plan, options))
+        return max(code, backup_code, rollout.report_drift(plan, options))
 
 
 def _plan(prepared: up.Prepared, platform: SwarmPlatform, inside: Inside, options: PlanOptions) -> RolloutPlan:

@@ -20,12 +20,16 @@ from rmqcluster.cli.log_lines import LogQuery
 from rmqcluster.cli.named_cluster import named
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions, TypedName
-from rmqcluster.cli.swarm import addresses, changes, directory, logs, opening, parts, rotate
+from rmqcluster.cli.swarm import addresses, changes, directory, logs, opening, parts, points, rotate
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.cli.validate import CheckResult
+from rmqcluster.deploy.backups import sealing
+from rmqcluster.deploy.backups.destination import Destination
+from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.service_setup import destination_of
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.swarm.compose import stack_file
-from rmqcluster.deploy.swarm.deploy import acts, replaced_secrets, rotation, up
+from rmqcluster.deploy.swarm.deploy import acts, backups, replaced_secrets, rotation, up
 from rmqcluster.deploy.swarm.deploy.deployment import stack_platform
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import MEMBERS
@@ -34,6 +38,7 @@ from rmqcluster.deploy.swarm.project.directory import build as build_images
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.backup import site
 from rmqcluster.operate.backup.database import TaskDatabase
+from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.stack import StackTarget
 
 
@@ -63,7 +68,21 @@ class Stack(ClusterDeployment[StackTarget]):
         return site.stack_database(self.target.inside)
 
     def key_directory(self) -> Path | None:
-        return self.target.directory if self.target.has_directory else None
+        return self.target.dotenv.parent if self.target.has_directory else None
+
+    def sealed_directory(self, keys: Keys) -> bytes | None:
+        if not (self.target.has_directory and self.target.dotenv.exists()):
+            return None
+        files = backups.gathered(wanted.find(self.target.directory, os.environ), keys)
+        for reason in files.left_out:
+            say(f"warning: the backup lacks a file: {reason}", err=True)
+        return sealing.seal(files, keys)
+
+    def backup_destination(self) -> Destination | None:
+        return destination_of(self.target.project.directory, self.target.project.variables)
+
+    def point_storages(self) -> list[ReadableStorage]:
+        return points.volumes(self.target.inside)
 
     def keep_from_git(self, backup: Path) -> list[str]:
         if self.target.has_directory and (self.target.directory / wanted.COMPOSE).exists():
@@ -89,7 +108,8 @@ class Stack(ClusterDeployment[StackTarget]):
         files = self.target.directory
         with opening.place(self.target) as inside:
             prepared = up.prepare(wanted.find(files, os.environ), inside.engine)
-            click.echo(stack_file.text(stack_file.absolute(prepared.deployable(prepared.stack), files)))
+            stack = backups.with_deployed_directory(prepared.project, inside.engine).render()
+            click.echo(stack_file.text(stack_file.absolute(prepared.deployable(stack), files)))
 
     def haproxy(self, port_offset: int) -> int:
         # `directory` raises for a stack that is known only by name, whose size would be a guess.

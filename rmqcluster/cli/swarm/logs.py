@@ -14,7 +14,7 @@ from rmqcluster.cli.log_lines import BEFORE_ALL, HEAD, LEVELS, Line, LogQuery
 from rmqcluster.cli.terminal import echo, echo_json, say
 from rmqcluster.cluster.status.format import short_name
 from rmqcluster.deploy.swarm.deploy.inside import Inside
-from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service
+from rmqcluster.deploy.swarm.facts import BACKUP, BACKUP_ROLE, MEMBERS, EngineUnavailable, Service
 from rmqcluster.errors import ExitCode, OperationRefused
 
 # Docker cannot filter by level, so this many lines of each service are searched for those of a higher level.
@@ -57,6 +57,7 @@ def _chosen(inside: Inside, names: Sequence[str]) -> list[Service]:
     if not services:
         raise OperationRefused(f"stack {inside.stack} is not deployed. Type:  {UP}")
     service_names = [f"rabbitmq{name}" if name.isdecimal() else short_name(name) for name in names]
+    service_names = [BACKUP if name == BACKUP_ROLE and name not in services else name for name in service_names]
     if unknown := printable(" ".join(name for name in service_names if name not in services), 200):
         raise click.UsageError(
             f"no service {unknown} in stack {inside.stack}; there are: {', '.join(sorted(services))}"

@@ -55,7 +55,7 @@ def keys_to_deploy(directory: Path, running: Collection[str]) -> tuple[Keys, boo
 class BackupSetup:
     """What the next deployment gives to the backup service, beside its settings."""
 
-    directory: Path  # the cluster's
+    directory: Path  # where the key files belong
     destination: Destination | None
     keys: Keys
     is_key_new: bool  # it is in no file until `store_keys` is called

@@ -20,6 +20,8 @@ def with_offers(plan: RolloutPlan, variables: Mapping[str, str], size: int, *, i
         decided.remove("TLS")  # `init --hosts` of 0.18.2 wrote this line unasked, so a decision is spelled `off`
     if variables.get(table.TLS.name):
         decided.add("TLS")
+    if table.BACKUP_TO.name in decided:
+        decided.add(table.BACKUP.name)
     offers = [
         f"  {name}={value}: {effect}"
         for name, value, effect in _safer_settings(size, is_on_hosts)
@@ -33,6 +35,8 @@ def _safer_settings(size: int, is_on_hosts: bool) -> Iterator[tuple[str, str, st
     """Yield the name, the value and the effect of each setting that matters for this cluster."""
     yield "TLS", "both", "opens TLS ports beside the plain ones, which TLS=1 closes later. TLS=off declines"
     yield "RMQCLUSTER_QUORUM_VHOSTS", "all", "durable queues survive a lost disk. `up` asks before it converts any"
+    build = "" if is_on_hosts else ". Run `build` first"
+    yield "BACKUP", "1", f"a restore point every minute, to undo a purge or, with BACKUP_TO, a lost site{build}"
     if size > DEFAULT_REPLICAS:
         yield "RMQCLUSTER_REPLICAS_MAX", "7", "queues survive two lost disks. Each member needs room for all queues"
     if is_on_hosts:

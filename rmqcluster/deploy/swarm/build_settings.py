@@ -14,7 +14,10 @@ from rmqcluster.deploy.swarm.project.wanted import Project, variables_here
 from rmqcluster.deploy.swarm.project.worker_wiring import APP
 from rmqcluster.errors import ConfigurationError, RmqclusterError
 
-NAMES = ("IMAGE", "SCHEDULER_IMAGE", "REGISTRY", BASE, SERIES, VARIANT, "REDIS_IMAGE", "POSTGRES_IMAGE", "PROXY_IMAGE")
+NAMES = (
+    *("IMAGE", "SCHEDULER_IMAGE", "BACKUP_IMAGE", "REGISTRY", BASE, SERIES, VARIANT),
+    *("REDIS_IMAGE", "POSTGRES_IMAGE", "PROXY_IMAGE"),
+)
 
 
 def settings(project: Project) -> dict[str, str]:
@@ -31,6 +34,7 @@ def settings(project: Project) -> dict[str, str]:
     variant(values)  # raises if the variant is unknown
     parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres, "proxy": project.has_proxy}
     switches = {"TASKS": project.has_tasks, "HAS_APP": project.has_tasks and project.variables.get(APP)}
+    switches["BACKUP"] = project.has_backups
     values |= {name: "yes" if is_on else "" for name, is_on in switches.items()}
     return values | {"STACK": project.stack, "PARTS": " ".join(filter(parts.get, parts))}
 

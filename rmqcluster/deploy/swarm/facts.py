@@ -22,7 +22,9 @@ SCHEDULER_ROLE = "scheduler"
 WORKER_ROLE = "worker"
 PROXY_ROLE = "proxy"
 BACKUP_ROLE = "backup"
+GLOBAL_ROLES = (PROXY_ROLE, BACKUP_ROLE)
 PROXY = "rabbitmq-proxy"  # the name of the proxy's service
+BACKUP = "rabbitmq-backup"  # the name of the backup service
 ON_NODE = "node.id == "  # begins the constraint that ties a service to one host
 STREAM_PORT = 5552
 DEFAULT_SIZE = 3
@@ -104,6 +106,11 @@ class Service:
     @property
     def is_proxy(self) -> bool:
         return self.labels.get(ROLE_LABEL) == PROXY_ROLE
+
+    @property
+    def is_on_each_host(self) -> bool:
+        """Whether it is one of our global services, which run on every host that fulfils their placement."""
+        return self.labels.get(ROLE_LABEL) in GLOBAL_ROLES
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,8 @@ from rmqcluster.deploy.swarm.project.init_choices import NO_PRODUCTION
 
 
 def offered(variables, size=3, is_on_hosts=False):
-    plan = with_offers(RolloutPlan(), {"RMQCLUSTER_COPY_RESULTS": "true", **variables}, size, is_on_hosts=is_on_hosts)
+    decided = {"RMQCLUSTER_COPY_RESULTS": "true", "BACKUP": "0"}
+    plan = with_offers(RolloutPlan(), decided | variables, size, is_on_hosts=is_on_hosts)
     return [line.strip().partition(":")[0] for line in plan.afterwards[1:]]
 
 
@@ -19,6 +20,11 @@ def test_tls_is_offered_in_the_form_that_closes_no_port():
 @pytest.mark.parametrize(("tls", "vhosts"), [("1", "all"), ("0", "none")])
 def test_any_decision_ends_an_offer(tls, vhosts):
     assert offered({"TLS": tls, "RMQCLUSTER_QUORUM_VHOSTS": vhosts}) == []
+
+
+def test_backups_are_offered_unless_they_have_a_destination():
+    assert "BACKUP=1" in offered({"BACKUP": ""})
+    assert "BACKUP=1" not in offered({"BACKUP": "", "BACKUP_TO": "s3://vault/shop"})
 
 
 def test_some_offers_depend_on_the_cluster():

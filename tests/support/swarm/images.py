@@ -35,6 +35,7 @@ OLDER_SERIES = ("4.1", "4.2")  # from conda-forge's builds
 IMAGE = "rmqcluster:latest"
 OFFLINE_BASE = "rmqcluster/offline-base:latest"
 SCHEDULER_IMAGE = "rmqcluster-scheduler"
+BACKUP_IMAGE = "rmqcluster-backup:latest"
 BUILD_SECONDS = 1200.0
 # Of an engine's data: what is never changed in place, except containerd's databases.
 LAYERS = ("containerd",) if engine_suite.SUITE else ("image", "overlay2")
@@ -105,6 +106,7 @@ def _build(engine: Engine, suite: str) -> dict[str, str]:
     _build_stages(engine, IMAGE, "Dockerfile", f"BASE={names['RABBITMQ_BASE']}", f"BASE_WAS_NAMED={named}")
     engine.docker("tag", IMAGE, member_on("newest"))
     _build_stages(engine, f"{SCHEDULER_IMAGE}:latest", "image/scheduler.Dockerfile", f"MEMBER={IMAGE}")
+    _build_stages(engine, BACKUP_IMAGE, "image/backup.Dockerfile", f"MEMBER={IMAGE}")
     return {**names, "IMAGE": IMAGE}
 
 

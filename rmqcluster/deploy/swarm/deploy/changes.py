@@ -21,7 +21,7 @@ from rmqcluster.deploy.swarm.compose.stack_label import NOT_SET, ServiceChange, 
 from rmqcluster.deploy.swarm.deploy import volume_edits
 from rmqcluster.deploy.swarm.deploy.up import Prepared
 from rmqcluster.deploy.swarm.facts import MEMBERS, REDIS_ROLE, ROLE_LABEL, Service
-from rmqcluster.deploy.swarm.project import applications, volume_lock
+from rmqcluster.deploy.swarm.project import applications, backup_wiring, volume_lock
 from rmqcluster.deploy.swarm.project.proxy_wiring import CONFIGURATION, LISTENER_LABEL
 from rmqcluster.deploy.swarm.project.tls_stages import PUBLIC, PUBLIC_SECRETS, STAGE_LABEL
 from rmqcluster.deploy.swarm.project.worker_wiring import KEY_PREFIX
@@ -43,6 +43,10 @@ _OF_TLS = {"tls_ca": AUTHORITY} | {
     f"tls_{owner}_{part}": CERTIFICATES for owner in ("broker", *MEMBERS) for part in ("cert", "key")
 }
 _PLACEMENT = "deploy.placement.constraints"
+_IN_WORDS = {
+    f"environment.{CONFIGURATION}": "its configuration follows the members",
+    f"names.{backup_wiring.DIRECTORY}": "gets this directory as it is now, for the restore points",
+}
 PROXY_RESTARTS = "its clients are disconnected, on one host after the other, and have to reconnect"
 PROXY_REMOVED = "its clients are disconnected, and cannot reconnect until they are given the members' addresses"
 UNKNOWN = "was deployed by other means, so what differs is unknown"
@@ -198,8 +202,8 @@ def _plan_lines(
         yield str(ServiceChange("TLS", *(TlsStage.OFF if side is NOT_SET else side for side in (before, after))))
     elif key == _PUBLIC:
         yield f"public certificate: {_verb(change, 'replaced')}"
-    elif key == f"environment.{CONFIGURATION}":
-        yield "its configuration follows the members"
+    elif key in _IN_WORDS:
+        yield _IN_WORDS[key]
     elif key == "image":
         yield str(ServiceChange(key, _short_image(before), _short_image(after)))
     elif key == "ports" and (ports := _port_lines(before, after)):

@@ -14,7 +14,16 @@ from rmqcluster.base.text import Say
 from rmqcluster.deploy.rollout.model import RolloutPlan, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.rollout.rotation import end_rotation
-from rmqcluster.deploy.swarm.deploy import drain, image_presence, network_edits, refusals, tls, validation, volume_edits
+from rmqcluster.deploy.swarm.deploy import (
+    backups,
+    drain,
+    image_presence,
+    network_edits,
+    refusals,
+    tls,
+    validation,
+    volume_edits,
+)
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, Inside, postgres_tool
 from rmqcluster.deploy.swarm.deploy.platform import EARLY, SwarmPlatform
 from rmqcluster.deploy.swarm.deploy.up import Prepared
@@ -108,6 +117,7 @@ def plan(
             *basic_plan.warnings,
             *_strays(prepared, services),
             *tls.warnings(project, services),
+            *backups.warnings(project, engine),
         ),
     )
 

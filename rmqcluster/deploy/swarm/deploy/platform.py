@@ -56,9 +56,9 @@ from rmqcluster.deploy.swarm.engine.service_progress import (
 from rmqcluster.deploy.swarm.facts import (
     BROKER_ROLE,
     DEFAULT_SIZE,
+    GLOBAL_ROLES,
     MEMBERS,
     PROXY,
-    PROXY_ROLE,
     REDIS_ROLE,
     ROLE_LABEL,
     SCHEDULER_ROLE,
@@ -267,10 +267,10 @@ class SwarmPlatform:
     def await_companions(self, names: Sequence[str]) -> None:
         """Wait until these companions run. Raises NotRunning.
 
-        It skips members, jobs, services that may end or have no replicas, and global services other than the proxy.
+        It skips members, jobs, services that may end or have no replicas, and global services of the user's.
         """
         long_running = [name for name in names if name not in MEMBERS and stack_file.expected_tasks(self._wanted[name])]
-        long_running += [name for name in names if stack_file.role(self._wanted[name]) == PROXY_ROLE]
+        long_running += [name for name in names if stack_file.role(self._wanted[name]) in GLOBAL_ROLES]
         await_running(self._engine, self._stack, long_running, RUN_SECONDS, self._say, self._old_tasks)
 
     def clear_moves(self) -> None:
@@ -311,9 +311,10 @@ class SwarmPlatform:
         self._engine.deploy(self._stack, text, str(prepared.project.directory))
 
     def _make_secrets(self, prepared: Prepared) -> None:
-        """Create those of the secrets from `.env` that Swarm does not have yet."""
+        """Create those of the secrets from `.env`, and of the backup service, that Swarm does not have yet."""
         existing = self._engine.secrets(self._stack)
-        for name, value in prepared.project.secrets().items():
+        backups = prepared.project.backups
+        for name, value in {**prepared.project.secrets(), **(backups.secrets(self._stack) if backups else {})}.items():
             if name not in existing:
                 self._engine.make_secret(self._stack, name, value)
 

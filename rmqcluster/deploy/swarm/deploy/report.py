@@ -15,6 +15,7 @@ from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.engine.service_progress import has_ended_unasked, on_ready_hosts
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, PROXY, ROLE_LABEL, EngineUnavailable, Node, Service, SwarmTask
 from rmqcluster.deploy.swarm.project import preflight
+from rmqcluster.deploy.swarm.project.backup_wiring import STANDBY
 from rmqcluster.deploy.swarm.project.ports import CONSOLE_PORTS
 from rmqcluster.deploy.swarm.project.protocol_wiring import HOST_PORTS
 from rmqcluster.deploy.swarm.project.proxy_wiring import LISTENER_LABEL
@@ -32,8 +33,8 @@ LOG_LINES = 8
 def services_text(engine: Engine, stack: str) -> str:
     """Return the state of each service, and a line for each host that is not ready. Raises EngineUnavailable.
 
-    A service is described by its newest task alone, however many replicas it has. The proxy gets a line for each host.
-    The last lines are about the services that keep exiting.
+    A service is described by its newest task alone, however many replicas it has. Our global ones get a line for each
+    host. The last lines are about the services that keep exiting.
     """
     nodes = engine.nodes()
     services = engine.services(stack)
@@ -45,9 +46,9 @@ def services_text(engine: Engine, stack: str) -> str:
         tasks = engine.tasks(service.id)
         exits += _exit_lines(engine, service, tasks)
         state = task_words(tasks[0], nodes) if tasks else "no task: Swarm has not placed it yet"
-        proxy_tasks = on_ready_hosts(tasks, nodes) if service.is_proxy else []
-        lines += [f"{name:<10} {task_words(task, nodes)}" for task in proxy_tasks]
-        if not proxy_tasks:
+        global_tasks = on_ready_hosts(tasks, nodes) if service.is_on_each_host else []
+        lines += [f"{name:<10} {task_words(task, nodes)}" for task in global_tasks]
+        if not global_tasks:
             lines.append(f"{name:<10} {state if service.replicas else 'scaled to 0 replicas'}")
         if service.update == "paused":
             lines.append(f"{'':<10} its update is paused: {service.update_words}")
@@ -68,6 +69,7 @@ def _about_lost_hosts(services: Mapping[str, Service], nodes: Sequence[Node]) ->
         name
         for name, service in services.items()
         if service.replicas
+        and name != STANDBY  # it follows its member
         and service.labels.keys() >= {ROLE_LABEL, RENDERED_LABEL}
         and not any(node.is_up and preflight.fulfils(node, service.constraints) for node in nodes)
     ]

@@ -18,7 +18,7 @@ from rmqcluster.base.timed_http import connect
 from rmqcluster.deploy import releases
 from rmqcluster.deploy.rollout.files import permitted_features
 from rmqcluster.deploy.swarm.compose import by_hand, stack_file
-from rmqcluster.deploy.swarm.deploy import tls
+from rmqcluster.deploy.swarm.deploy import backups, tls
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, MEMBERS, ROLE_LABEL, Service
@@ -118,6 +118,8 @@ def prepare(project: Project, engine: Engine) -> Prepared:
         member_image = next(image.reference for image in chosen if image.variable == "IMAGE")
         limit = containers.open_files_limit(engine, member_image)
         project = project.having({NOFILE: str(min(NOFILE_WANTED, limit))})
+        stack = project.render()
+    if (project := backups.settled(project, original, engine)).backups:
         stack = project.render()
     facts = image_facts.inspect(engine, stack["services"][MEMBERS[0]]["image"]) or ImageFacts()
     if releases.is_too_old(facts.release):

@@ -269,9 +269,10 @@ class Engine:
             secrets = self.api.secrets(filters={"label": f"{STACK_LABEL}={stack}"})
         return {str(secret["Spec"]["Name"]): str(secret["ID"]) for secret in secrets}
 
-    def make_secret(self, stack: str, name: str, value: str) -> None:
+    def make_secret(self, stack: str, name: str, value: str | bytes) -> None:
+        content = value.encode() if isinstance(value, str) else value
         with docker_errors():
-            self.api.create_secret(name, value.encode(), labels={STACK_LABEL: stack})
+            self.api.create_secret(name, content, labels={STACK_LABEL: stack})
 
     def configs(self, stack: str) -> dict[str, str]:
         """Return the ids of the configs that were created for this stack, by name."""

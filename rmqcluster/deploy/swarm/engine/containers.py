@@ -40,6 +40,7 @@ ACCEPT_SECONDS = 6.0  # a host that has not accepted a task by then is taken to 
 NOBODY = "65534"
 ALL_HOSTS = "hosts"  # the value of ONE_SHOT_LABEL on a job, which stands in for no service
 OF_MOVE = "move"  # the same on a job that copies a member's data
+BESIDE = "beside"  # the same on the containers of `beside`
 READABLE_LOG = {"type": "json-file"}  # a log driver that can be read back, whatever the engine's default is
 
 
@@ -51,6 +52,14 @@ class Overrides:
     environment: Mapping[str, str] = field(default_factory=dict)
     stands_for: str = ""  # the value of its ONE_SHOT_LABEL; by default the name of the service
     secrets: Sequence[str] = ()  # additional secrets, by their names in Swarm
+
+
+@dataclass(frozen=True, slots=True)
+class HostContainer:
+    """A temporary container that runs on some host."""
+
+    id: str
+    address: str  # on the stack's network
 
 
 def mounted(secret: str) -> str:
@@ -332,9 +341,7 @@ def lines_from_networks(
     with _job(engine, stack, image, argv, constraints, access, networks) as job:
 
         def silent_nodes() -> set[str]:
-            return nodes - {
-                task.node_id for task in engine.tasks(job) if task.state not in ("new", "pending", "assigned")
-            }
+            return nodes - _accepting(engine, job)
 
         is_accepted = not Retry(min(ACCEPT_SECONDS, seconds), POLL_SECONDS).until_gone(silent_nodes)
         if not is_accepted or nodes - _await_ended(engine, job, nodes, ends_at - time.monotonic()).keys():
@@ -342,6 +349,45 @@ def lines_from_networks(
         return Retry(CODE_SECONDS, POLL_SECONDS).until(
             lambda: engine.logs(job, len(nodes)), lambda lines: len(lines) == len(nodes)
         )
+
+
+@contextmanager
+def beside(
+    engine: Engine, stack: str, nodes: set[str], container: Mapping[str, Any], network: Mapping[str, Any]
+) -> Iterator[dict[str, HostContainer]]:
+    """Run this container on these hosts and in this network, and yield those that have started, by node id.
+
+    A host that does not even accept its task is not waited for.
+    """
+    template = {
+        "ContainerSpec": {"Healthcheck": {"Test": ["NONE"]}, "StopSignal": "SIGKILL", **container},
+        "Networks": [{"Target": network["Target"]}],
+        "RestartPolicy": {"Condition": "none"},
+        "Placement": {"Constraints": [f"node.id != {node.id}" for node in engine.nodes() if node.id not in nodes]},
+    }
+    endpoint = docker.types.EndpointSpec(mode="dnsrr")
+    with _temporary_service(engine, stack, BESIDE, template, docker.types.ServiceMode("global"), endpoint) as job:
+        Retry(ACCEPT_SECONDS, POLL_SECONDS).until_gone(lambda: nodes - _accepting(engine, job))
+        awaited = nodes & _accepting(engine, job)
+        Retry(START_SECONDS, POLL_SECONDS).until_gone(
+            lambda: awaited - {task.node_id for task in engine.tasks(job) if task.runs or task.is_over}
+        )
+        with docker_errors():
+            tasks = [
+                task for task in engine.api.tasks(filters={"service": job}) if task["Status"]["State"] == "running"
+            ]
+        yield {
+            task["NodeID"]: HostContainer(
+                task["Status"]["ContainerStatus"]["ContainerID"],
+                task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0],
+            )
+            for task in tasks
+        }
+
+
+def _accepting(engine: Engine, job: str) -> set[str]:
+    """Return the ids of the hosts that have accepted their task of this job."""
+    return {task.node_id for task in engine.tasks(job) if task.state not in ("new", "pending", "assigned")}
 
 
 def move_job(

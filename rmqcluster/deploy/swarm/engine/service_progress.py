@@ -40,8 +40,8 @@ def await_running(
 ) -> None:
     """Wait until the newest task of each service runs, and is not the one whose id `old_tasks` has for it.
 
-    The proxy has to run on every ready host where Swarm wants it, and schedulers that are being replaced have to finish
-    their update. A task counts once its health check has succeeded. If the service has none, or has failed before, the
+    Our global services have to run on every ready host where Swarm wants them, and schedulers have to finish their
+    update. A task counts once its health check has succeeded. If the service has none, or has failed before, the
     task also has to stay up for `STEADY_SECONDS`. Raises NotRunning after `seconds`, or earlier if a service keeps
     failing or Swarm has paused its update.
     """
@@ -81,7 +81,7 @@ class _Watch:
         if service is None:
             return f"{name} is not deployed. Type:  {UP}"
         tasks = self._engine.tasks(service.id)
-        if service.is_proxy:
+        if service.is_on_each_host:
             tasks = tuple(task for task in on_ready_hosts(tasks, self._engine.nodes()) if not task.runs) or tasks
         explanation = explain(self._engine, self._stack, service, tasks[0] if tasks else None, self._hosts)
         return f"not within {seconds:g} s: {explanation}"
@@ -92,7 +92,7 @@ class _Watch:
         Unless a new task runs, raises NotRunning if too many have failed, or if Swarm has paused the update.
         """
         tasks = self._engine.tasks(service.id) if service is not None else ()
-        if service is not None and service.is_proxy:
+        if service is not None and service.is_on_each_host:
             return self._runs_everywhere(service, tasks)
         newest = tasks[0] if tasks else None
         self._report(name, in_words(newest, self._hosts))
@@ -106,7 +106,7 @@ class _Watch:
         return False
 
     def _runs_everywhere(self, service: Service, tasks: Sequence[SwarmTask]) -> bool:
-        """Do what `_runs` does for the proxy, which is a global service and has to run on every ready host."""
+        """Do what `_runs` does for a global service, which has to run on every ready host."""
         current = on_ready_hosts(tasks, self._engine.nodes())
         not_running = [task for task in current if not task.runs]
         self._report(service.name, f"running on {len(current) - len(not_running)} of {len(current)} hosts")

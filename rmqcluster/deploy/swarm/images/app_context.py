@@ -150,7 +150,8 @@ def _stack_files(project: Project) -> Iterator[Path]:
     variables = project.variables
     # Any zip file counts as a backup, so that a damaged backup is left out too.
     yield from (dotenv(stack_directory, variables), stack_directory / "tls", *stack_directory.glob("*.zip"))
-    yield from (stack_directory / name for name in (*directory.names(), KEY_FILE, POINTS_KEY_FILE, OUTSIDE))
+    yield from (stack_directory / name for name in (*directory.names(), OUTSIDE))
+    yield from (dotenv(stack_directory, variables).with_name(name) for name in (KEY_FILE, POINTS_KEY_FILE))
     yield from (
         stack_directory / variables[name]
         for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY", SSH_KEY_FILE)

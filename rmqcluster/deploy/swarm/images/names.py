@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from rmqcluster.deploy.swarm.facts import Image
-from rmqcluster.deploy.swarm.project import proxy_wiring
+from rmqcluster.deploy.swarm.project import backup_wiring, proxy_wiring
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, app_image
 from rmqcluster.errors import ConfigurationError
@@ -33,6 +33,7 @@ OF_PROXY = {
         "rmqcluster/standin-haproxy:trixie",
     )
 }
+OF_BACKUPS = {backup_wiring.IMAGE: (backup_wiring.DEFAULT_IMAGE,)}
 OF_TASKS = {"SCHEDULER_IMAGE": ("rmqcluster-scheduler:latest",), "WORKER_IMAGE": ("rmqcluster:latest",)}
 
 
@@ -85,9 +86,8 @@ def of_project(project: Project, find_image: Callable[[str], Image | None]) -> t
     """Call `choose` for exactly the services that the project's stack has."""
     needed = {"REDIS_IMAGE": project.has_redis, "POSTGRES_IMAGE": project.has_postgres}
     without = [variable for variable, is_needed in needed.items() if not is_needed]
-    return choose(
-        project.variables, find_image, has_tasks=project.has_tasks, has_proxy=project.has_proxy, without=without
-    )
+    parts = {"has_tasks": project.has_tasks, "has_proxy": project.has_proxy, "has_backups": project.has_backups}
+    return choose(project.variables, find_image, without=without, **parts)
 
 
 def choose(
@@ -96,16 +96,18 @@ def choose(
     *,
     has_tasks: bool = False,
     has_proxy: bool = False,
+    has_backups: bool = False,
     without: Collection[str] = (),
 ) -> tuple[list[Chosen], list[str]]:
     """Choose an image on this host for each image variable, except those in `without`.
 
-    The variables of schedulers and workers count only with `has_tasks`, and that of the proxy only with `has_proxy`.
+    The variables of schedulers and workers count only with `has_tasks`, and likewise for the proxy and for backups.
     Returns the chosen images, and a text `NAME (VARIABLE)` for each image that this host lacks.
     """
     chosen = []
     missing = dict[str, list[str]]()
     candidates_by_variable = CANDIDATES | (OF_TASKS if has_tasks else {}) | (OF_PROXY if has_proxy else {})
+    candidates_by_variable |= OF_BACKUPS if has_backups else {}
     for variable, candidates in candidates_by_variable.items():
         if variable in without:
             continue

@@ -27,7 +27,7 @@ SECRET_BYTES = 24  # 192 bits; written as 32 characters that never need quoting
 EMPTY_SECRET = re.compile(r"^(?P<name>[A-Z][A-Z0-9_]*_(?:PASS|PASSWORD|COOKIE|TOKEN))=\s*$")
 _SECTION = re.compile(r"# --- (?P<title>.+) -+")
 _PREFACE = (
-    "# The stack's settings and secrets. Keep a copy in a safe place: no backup includes this file.",
+    "# The stack's settings and secrets. Restore points include this file, if BACKUP is on.",
     "# .env.example explains these and all other settings. Set them here, then run `rmqcluster up`.",
 )
 

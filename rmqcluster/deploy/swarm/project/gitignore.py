@@ -63,7 +63,8 @@ def protect(directory: Path, environ: Mapping[str, str], also: Iterable[Path] = 
 def _private(root: Path, environ: Mapping[str, str]) -> Iterator[Path]:
     """Yield the paths with secrets whose names the user has chosen, so that PATTERNS may not cover them."""
     variables = project.variables_here(root, environ)
-    yield project.dotenv(root, environ)
+    dotenv = project.dotenv(root, environ)
+    yield from (dotenv, dotenv.with_name(KEY_FILE), dotenv.with_name(POINTS_KEY_FILE))
     names = (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY", SSH_KEY_FILE)
     yield from (root / variables[name] for name in names if variables.get(name))
     for path in root.glob("*"):

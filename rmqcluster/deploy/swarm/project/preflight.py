@@ -13,7 +13,7 @@ from typing import Any
 from rmqcluster.base.commands import BUILD, INIT, UP, Command
 from rmqcluster.base.config import parse, table
 from rmqcluster.deploy.swarm.compose.stack_file import Stack, role, sources
-from rmqcluster.deploy.swarm.facts import PROXY_ROLE, Node
+from rmqcluster.deploy.swarm.facts import GLOBAL_ROLES, Node
 
 SAME_STORE = "the hosts must use the same image store, classic or containerd, or image ids differ: docker info"
 _CONSTRAINT = re.compile(r"^\s*(?P<key>[\w.-]+)\s*(?P<how>==|!=)\s*(?P<value>.*?)\s*$")
@@ -94,10 +94,10 @@ def hosts_for(service: Mapping[str, Any], nodes: Sequence[Node]) -> list[Node]:
 def _needs_a_host(service: Mapping[str, Any]) -> bool:
     """Tell whether it is an error if no host can run the service.
 
-    A global service runs wherever it can, which may be nowhere. The proxy is the exception, because applications count
-    on it.
+    A global service runs wherever it can, which may be nowhere. Ours are the exception, because the operator counts on
+    them.
     """
-    if role(service) == PROXY_ROLE:
+    if role(service) in GLOBAL_ROLES:
         return True
     deploy = service.get("deploy", {})
     return deploy.get("replicas") != 0 and not deploy.get("mode", "").startswith("global")

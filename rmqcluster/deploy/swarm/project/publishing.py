@@ -46,6 +46,17 @@ def close_consoles(stack: Stack) -> None:
             service["ports"] = ports
 
 
+def unrecorded(dotenv: Path, variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the switches that `record` would write. Raises ConfigurationError."""
+    in_file = environment.read(dotenv, {})
+    missing = [switch for switch in SWITCHES if not (in_file.get(switch) or variables.get(switch))]
+    return {
+        switch: "1" if is_on(in_file, switch) else "no"
+        for switch in missing
+        if is_on(in_file, switch) == is_on(variables, switch)
+    }
+
+
 def record(dotenv: Path, variables: Mapping[str, str], say: Say) -> None:
     """Write the switches that `.env` lacks into it, as they apply, so that a later PUBLISH=1 opens no server.
 
@@ -53,14 +64,7 @@ def record(dotenv: Path, variables: Mapping[str, str], say: Say) -> None:
     the file is read-only, where the missing lines keep their meaning.
     """
     with suppress(ConfigurationError):
-        in_file = environment.read(dotenv, {})
-        missing = [switch for switch in SWITCHES if not (in_file.get(switch) or variables.get(switch))]
-        values = {
-            switch: "1" if is_on(in_file, switch) else "no"
-            for switch in missing
-            if is_on(in_file, switch) == is_on(variables, switch)
-        }
-        if values:
+        if values := unrecorded(dotenv, variables):
             environment.set_values(dotenv, values)
         if opened := [f"{switch}=1" for switch, value in values.items() if value == "1"]:
             say(f"{dotenv.name} now names the ports that stay open: {', '.join(opened)}. Set each to no to close it")

@@ -9,7 +9,7 @@ from rmqcluster.base.config import table, variables
 from rmqcluster.base.config.load import ACCOUNTS_PREFIX, OWN_PREFIX
 from rmqcluster.base.text import printable
 from rmqcluster.deploy.swarm.compose.stack_file import Stack, brokers, role
-from rmqcluster.deploy.swarm.facts import PROXY_ROLE
+from rmqcluster.deploy.swarm.facts import BACKUP_ROLE, PROXY_ROLE
 from rmqcluster.deploy.swarm.project.environment import ALIASES
 from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS
 from rmqcluster.deploy.swarm.project.publishing import CONSOLES, OF_SERVERS, SWITCHES
@@ -21,6 +21,7 @@ OF_COMMANDS = (
     *("REGISTRY", "RABBITMQ_BASE", "RABBITMQ_SERIES", "RABBITMQ_VARIANT", "PUBLISH_PROTOCOLS", "PROXY", "NETWORK_MTU"),
     *("TLS", "TLS_CA", "TLS_CERT", "TLS_KEY", "TLS_NAMES", "TLS_PUBLIC_CA", "TLS_PUBLIC_CERT", "TLS_PUBLIC_KEY"),
     *SWITCHES,
+    table.BACKUP.name,
 )
 # Every .env has these passwords, whether or not its stack needs them.
 _GENERATED = ("POSTGRES_PASS", APP_PASS, "REDIS_PASS", "REDIS_ADMIN_PASS")
@@ -122,6 +123,8 @@ def _why(name: str, stack: Stack, *, is_in_stack: bool, is_published: bool) -> s
         (name.endswith("_FILE") and table.is_known(name[:-5]), f"the stack takes the value itself, from {name[:-5]}"),
         (name == table.POSTGRES_APP_PASSWORD.name, f"the stack takes it from {APP_PASS}"),
         (name == table.POSTGRES_APP_USER.name, f"it needs TASKS=1 and {APP_PASS}"),
+        (name.startswith("BACKUP_") and BACKUP_ROLE not in roles, "BACKUP is off"),
+        (name == table.BACKUP_SSH_KEY_FILE.name, "BACKUP_TO is not sftp://…"),
         (name.startswith("PROXY_") and PROXY_ROLE not in roles, "PROXY is off"),
         (name.startswith("PROXY_"), "that port is not published; see PUBLISH, PUBLISH_PROTOCOLS, TLS and the plugins"),
         (name == "WORKER_APP_FROM" and "worker" in roles, "WORKER_APP names no module"),

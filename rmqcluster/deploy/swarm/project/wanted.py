@@ -28,6 +28,7 @@ from rmqcluster.broker.conf.haproxy import ProxySetup
 from rmqcluster.broker.conf.operator_conf import ConfSetting, written_in
 from rmqcluster.broker.conf.plugin_listeners import STREAM
 from rmqcluster.broker.definitions import task_topology
+from rmqcluster.deploy.backups import service_setup
 from rmqcluster.deploy.rollout.tls import TlsStage, parse_stage
 from rmqcluster.deploy.swarm.compose import members, normal_form, stack_contents, stack_file, stack_rules
 from rmqcluster.deploy.swarm.compose.interpolation import filled_from, is_secret
@@ -44,6 +45,7 @@ from rmqcluster.deploy.swarm.facts import (
     SIZES,
 )
 from rmqcluster.deploy.swarm.project import (
+    backup_wiring,
     environment,
     protocol_wiring,
     proxy_wiring,
@@ -54,6 +56,7 @@ from rmqcluster.deploy.swarm.project import (
     wiring,
     worker_wiring,
 )
+from rmqcluster.deploy.swarm.project.backup_wiring import StackBackups
 from rmqcluster.deploy.swarm.project.tls_stages import TlsSetup
 from rmqcluster.deploy.swarm.project.wiring import APP_PASS, Wiring, given, vhost_owner
 from rmqcluster.errors import ConfigurationError
@@ -87,6 +90,7 @@ class Project:
     variables: Mapping[str, str]
     warnings: tuple[str, ...] = ()
     tls: TlsSetup | None = None  # depends on what is deployed, so `deploy.tls.settled` fills it in later
+    backups: StackBackups | None = None  # likewise, by `deploy.backups.settled`
 
     @property
     def stack(self) -> str:
@@ -135,6 +139,11 @@ class Project:
         if environment.is_web_proxy(self.variables.get(environment.PROXY_SWITCH, "")):
             return False
         return bool(given(self.variables, environment.PROXY_SWITCH, parse.boolean))
+
+    @property
+    def has_backups(self) -> bool:
+        """Whether the stack runs the backup service."""
+        return service_setup.is_wanted(self.variables)
 
     @property
     def wanted_tls(self) -> TlsStage:
@@ -203,6 +212,19 @@ class Project:
         secret_files = [secret.get("file") for secret in stack["secrets"].values()]
         return [self.directory / name for name in (*env_files, *secret_files) if name]
 
+    def named_files(self) -> list[Path]:
+        """Return all files that the stack files name: the `private_files`, and those of configs."""
+        stack, _ = self._merged(self._files(), self.size, [])
+        configs = [self.directory / config["file"] for config in stack["configs"].values() if config.get("file")]
+        return [*self.private_files(), *configs]
+
+    def settings_in_effect(self, dotenv: Path) -> dict[str, str]:
+        """Return the values that apply for the variables of `.env`, and for all others that shape the stack."""
+        names = {*environment.read(dotenv, {}), *self._rendered(None).used, *unused_settings.OF_COMMANDS}
+        if environment.is_web_proxy(self.variables.get(environment.PROXY_SWITCH, "")):
+            names.remove(environment.PROXY_SWITCH)
+        return {name: self.variables.get(name, "") for name in sorted(names)}
+
     def render(self, members: int | None = None) -> Stack:
         """Return the wanted stack in its normal form, with `members` brokers, by default `size`.
 
@@ -264,6 +286,8 @@ class Project:
         given(self.variables, "TLS", parse_stage)  # raises if the value is invalid
         if self.tls:
             tls_wiring.wire(wired, self.tls)
+        if self.has_backups and brokers(stack):
+            backup_wiring.complete(wired, self.directory, self.size, self.backups)
         volume_lock.wire(wired)
         wiring.wire_networks(wired)
         if problems := list(stack_rules.problems(stack, self.stack)):
@@ -329,6 +353,8 @@ class Project:
         for service in stack["services"].values():
             stack_contents.resolve_environment(service, self.directory, self.variables, warnings)
         wired = Wiring(stack, self.stack, self.variables, secrets, warnings)
+        if self.has_backups and brokers(stack):
+            backup_wiring.add(wired)
         wired.accounts(needs_token=self.is_published)  # the published status page asks for the token
         wired.settings(size)
         wired.notify_ca(self.directory)

@@ -9,7 +9,6 @@ import sys
 from contextlib import closing
 from dataclasses import replace
 
-from rmqcluster.base.commands import Command
 from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups.destination import configured_destination
@@ -48,7 +47,7 @@ def checked(plan: RolloutPlan, setup: BackupSetup, *, only_plan: bool, is_blank:
     if has_points and is_blank:
         warning = (
             f"{setup.destination} has the points of an earlier cluster, and gets no others until this one is restored "
-            f"from them ({Command('backup list')}). To begin again instead, give another BACKUP_TO"
+            "from them. To begin again instead, give another BACKUP_TO"
         )
         return replace(plan, warnings=(*plan.warnings, warning))
     return plan

@@ -66,16 +66,15 @@ class PipedStorage:
         self._program = None
 
     def _ask(self, verb: str, name: str) -> tuple[dict[str, Any], bytes]:
-        with self._lock:
+        with self._lock, ExitStack() as on_failure:
+            on_failure.callback(self.close)  # The rest of an answer must not be taken for the next one.
             try:
                 self._program = self._program or _Program(self._argv, self._environment, self._silence_seconds)
                 answer, content = self._program.exchange([verb, name])
-            except BaseException as error:
+            except (OSError, ValueError) as error:
                 last_words = self._program.last_words() if self._program else ""
-                self.close()  # the rest of this answer must not be taken for the next one
-                if isinstance(error, OSError | ValueError):
-                    raise StorageFailed(f"{self} cannot be read: {last_words or error}") from error
-                raise
+                raise StorageFailed(f"{self} cannot be read: {last_words or error}") from error
+            on_failure.pop_all()
         if "error" in answer:
             raise StorageFailed(f"{self} cannot be read: {printable(str(answer['error']), 300)}")
         return answer, content

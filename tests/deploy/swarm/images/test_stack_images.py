@@ -17,7 +17,7 @@ TOP = Path(__file__).parents[4]
 PASSWORD = "made-up-password"
 INDEX, PROXY = f"https://me:{PASSWORD}@index.invalid/simple", f"http://me:{PASSWORD}@proxy.invalid:3128"
 OPEN_PROXY = "http://open.invalid:3128"
-WITH_PIP = ("scheduler", "project", "requirements")
+WITH_PIP = ("scheduler", "backup", "project", "requirements")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root makes a stand-in")
 DOCKER = """#!/bin/sh
 echo "BUILDKIT=$DOCKER_BUILDKIT $*" >>"$0.asked"
@@ -25,7 +25,8 @@ echo "BUILDKIT=$DOCKER_BUILDKIT $*" >>"$0.asked"
 case "$1 $2" in
   "version " | "build "*) exit 0 ;;
   "buildx version") exit "${BUILDX_CODE:-1}" ;;
-  "run "*) case $* in *grep*) echo "${CREDENTIALS_IN:-}" ;; *) echo 4.3.6 ;; esac; exit 0 ;;
+  "run "*) case $* in *grep*) echo "${CREDENTIALS_IN:-}" ;; *apk*) echo "${APK:-}" ;;
+    *) echo 4.3.6 ;; esac; exit 0 ;;
   "import "*) cat >"$0.layer"; exit 0 ;;
   "${STACK_HAS:-nothing} ls") case $* in *namespace=fog) echo fog_rabbitmq1 ;; esac; exit 0 ;;
   "image inspect") case $* in *rmqcluster.base*) echo "${LAST_BASE:-}"; exit 0 ;;
@@ -179,6 +180,22 @@ def test_without_tasks_their_images_are_left_out(programs: Path) -> None:
 
     assert code == 0, said
     assert (asked.count(" build "), "scheduler" in asked, "here:3" in asked) == (1, False, False)
+
+
+def test_the_backup_service_gets_an_image_when_it_is_wanted(programs: Path) -> None:
+    code, said, asked = build(programs, "BACKUP=1\nIMAGE=a:1\nREGISTRY=")
+
+    assert code == 0, said
+    assert "--file image/backup.Dockerfile --build-arg MEMBER=a:1 --tag rmqcluster-backup:latest " in asked
+
+
+def test_beside_members_on_alpine_it_is_built_on_ubuntu(programs: Path) -> None:
+    """One of its libraries has no wheel for musl."""
+    code, said, asked = build(programs, "BACKUP_TO=s3://vault/shop", APK="/sbin/apk")
+
+    assert code == 0, said
+    assert "BASE=rabbitmq:4.3-management --tag rmqcluster-backup-base:latest " in asked
+    assert "MEMBER=rmqcluster-backup-base:latest --tag rmqcluster-backup:latest " in asked
 
 
 def test_a_value_is_never_run(programs: Path) -> None:
