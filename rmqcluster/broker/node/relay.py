@@ -1,9 +1,10 @@
-"""Exchanges binary packets with a process in a broker, for more data than an expression's answer can hold.
+"""Exchanges binary packets with processes in brokers, for more data than an expression's answer can hold.
 
-A small Erlang VM (`erlang/relay.erl`) passes them on over its own link to that broker, so they never burden the links
-between brokers. It ends when its socket closes, even if the command is killed, and the broker's process learns of that.
+A small Erlang VM (`erlang/relay.erl`) passes them on over its own link to each broker, so they never burden the links
+between brokers. It ends when its socket closes, even if the command is killed, and the processes learn of that.
 """
 
+import select
 import socket
 import struct
 import subprocess
@@ -11,6 +12,7 @@ import tempfile
 from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.base.text import printable
@@ -27,16 +29,22 @@ _RELAY = function("relay")
 _LENGTH = struct.Struct(">I")
 
 
-class Relay:
-    """The connection to a new process on `node` that evaluates `expression`, in which `Relay` is the pid to answer.
+class Packet(NamedTuple):
+    node: str
+    data: memoryview
+    is_last: bool  # The node's process has ended, and `data` says why.
 
-    Methods raise BrokerUnavailable if that process or its broker has ended, or is silent. Close it after use.
+
+class Relay:
+    """The connections to one new process on each of some nodes.
+
+    The first packet for a node is the expression that its process evaluates, in which `Relay` is the pid to answer. The
+    first node lends the VM its name, so it has to answer before others are added.
+
+    Methods raise BrokerUnavailable if the VM has ended. Close it after use.
     """
 
-    def __init__(
-        self, settings: Settings, inherited: Mapping[str, str], cookie: Secret, node: str, expression: str
-    ) -> None:
-        self.node = node
+    def __init__(self, settings: Settings, inherited: Mapping[str, str], cookie: Secret) -> None:
         scripts = find_scripts(inherited, settings.rabbitmq_dir)
         with ExitStack() as stack:
             home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rmqcluster-")))
@@ -45,12 +53,11 @@ class Relay:
             self._socket, far_end = socket.socketpair()
             stack.enter_context(self._socket).settimeout(SILENCE_SECONDS)
             environment = tool_environment(settings, scripts.first_on_path(inherited))
-            environment |= {"HOME": str(home), "RABBITMQ_NODENAME": node, "RMQCLUSTER_RELAY": str(far_end.fileno())}
+            environment |= {"HOME": str(home), "RMQCLUSTER_RELAY": str(far_end.fileno())}
             with far_end:
                 self._vm = self._start(settings.host, environment, far_end.fileno())
             stack.callback(self._vm.wait)
             stack.callback(self._vm.kill)
-            self.send(expression.encode())
             self.close = stack.pop_all().close
 
     def _start(self, host: str, environment: Mapping[str, str], descriptor: int) -> "subprocess.Popen[bytes]":
@@ -68,17 +75,25 @@ class Relay:
         except OSError as error:
             raise ConfigurationError(f"erl cannot be started: {error.strerror}. Type this on a member") from error
 
-    def send(self, *parts: bytes | memoryview) -> None:
+    def send(self, node: str, *parts: bytes | memoryview) -> None:
         """Send the parts as one packet."""
+        name = node.encode()
+        head = _LENGTH.pack(1 + len(name) + sum(map(len, parts))) + bytes([len(name)]) + name
         try:
-            for part in (_LENGTH.pack(sum(map(len, parts))), *parts):
+            for part in (head, *parts):
                 self._socket.sendall(part)
         except OSError as error:
             raise self._lost(error) from error
 
-    def receive(self) -> memoryview:
-        """Wait for the next packet, and return it."""
-        return self._read(_LENGTH.unpack(self._read(_LENGTH.size))[0])
+    def receive(self, seconds: float) -> Packet | None:
+        """Return the next packet from any node, or None if none comes within `seconds`."""
+        waiting = select.poll()
+        waiting.register(self._socket, select.POLLIN)
+        if not waiting.poll(1000 * max(0.0, seconds)):
+            return None
+        packet = self._read(_LENGTH.unpack(self._read(_LENGTH.size))[0])
+        end = 1 + packet[0]
+        return Packet(str(packet[1:end], "utf-8"), packet[end + 1 :], is_last=bool(packet[end]))
 
     def _read(self, size: int) -> memoryview:
         data = memoryview(bytearray(size))
@@ -94,11 +109,11 @@ class Relay:
 
     def _lost(self, error: OSError) -> BrokerUnavailable:
         if isinstance(error, TimeoutError):
-            return BrokerUnavailable(f"{self.node} has been silent for {SILENCE_SECONDS:g} s")
+            return BrokerUnavailable(f"the Erlang VM of this connection has been silent for {SILENCE_SECONDS:g} s")
         try:
             self._vm.wait(EXIT_SECONDS)
         except subprocess.TimeoutExpired:
             self._vm.kill()
         self._output.seek(0)
         reason = " ".join(self._output.read().decode(errors="replace").split())[:400]
-        return BrokerUnavailable(printable(reason) or f"the connection to {self.node} was lost")
+        return BrokerUnavailable(printable(reason) or "the Erlang VM of this connection has ended")

@@ -20,8 +20,8 @@ from itertools import accumulate, pairwise
 from typing import Any, NamedTuple, Self
 
 from rmqcluster.operate.backup.batches import Batch, SavedQueue, typed
+from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.contents import QueueName
-from rmqcluster.operate.backup.points.blob import Blob
 
 ROW_COUNT = struct.Struct(">I")
 ROW = struct.Struct(">QBII")  # index, lane, number of messages, and size of their records

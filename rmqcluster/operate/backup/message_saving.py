@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -11,17 +12,20 @@ from rmqcluster.broker.definitions import task_topology
 from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup.archive import Sink
-from rmqcluster.operate.backup.batches import Omission, SavedQueue
+from rmqcluster.operate.backup.batches import READABLE_TYPES, Omission, SavedQueue
 from rmqcluster.operate.backup.contents import Inventory, QueueName
+from rmqcluster.operate.backup.held import HeldQueue, batches
 from rmqcluster.operate.backup.message_choice import BacklogSurvey, DiskSpace, QueueChoice
 from rmqcluster.operate.backup.message_progress import BatchOperator
 from rmqcluster.operate.backup.site import BackupSite
+from rmqcluster.operate.backup.spool import Spool
 from rmqcluster.tasks.storage.schema import LANDMARK
 
-READABLE_TYPES = ("quorum", "stream")  # A classic queue shows its messages only by delivering them.
 PROPERTIES_BYTES = 100  # an estimate for each message, since a queue counts only the bodies
 # A member's disk may be the backup's if their free space differs by less than this. A member's figure lags.
 SAME_DISK_BYTES = 2**30
+SPOOL_FILE_BYTES_MIN = 64 * 2**20
+SPOOL_FILES = 200  # about how many a large backup opens
 _SCHEDULERS_QUEUES = ("tasks.", "scheduler.", "metrics.")  # how their names begin
 
 
@@ -47,7 +51,7 @@ def first_index(contents: Inventory, survey: BacklogSurvey, choice: QueueChoice)
     """
     defined = {(row["vhost"], row["name"]) for row in contents.rows("queues")}
     chosen = choice.among(survey.queues, "this cluster")
-    schedulers = _schedulers_queues(contents)
+    schedulers = schedulers_queues(contents)
     index = []
     for key, queue in sorted(survey.queues.items()):
         omission: Omission | None
@@ -62,7 +66,7 @@ def first_index(contents: Inventory, survey: BacklogSurvey, choice: QueueChoice)
     return index
 
 
-def _schedulers_queues(contents: Inventory) -> set[QueueName]:
+def schedulers_queues(contents: Inventory) -> set[QueueName]:
     """Return the queues between schedulers and workers, whose messages follow from the task database."""
     vhosts = [row["vhost"] for row in contents.rows("exchanges") if row.get("name") == LANDMARK]
     rows = (row for vhost in vhosts for row in task_topology.topology(vhost)["queues"])
@@ -80,46 +84,63 @@ class MessageSource:
         self._say = options.say
         self._directory = directory
         self._survey = site.survey(contents.version)
+        self._choice = options.choice
         self._index = first_index(contents, self._survey, options.choice)
-        self._wanted = {
-            number: self._survey.queues[queue.key] for number, queue in enumerate(self._index) if not queue.omission
-        }
+        self._wanted = {queue.key: self._survey.queues[queue.key] for queue in self._index if not queue.omission}
         for key in options.choice.among(self._survey.queues, "this cluster") if options.choice.names else ():
             if (kind := self._survey.queues[key].type) not in READABLE_TYPES:
-                raise _refusal(f"{printable(key[1])} is a {kind} queue, whose messages cannot be read unnoticed")
+                raise OperationRefused(
+                    f"{printable(key[1])} is a {kind} queue, whose messages cannot be read unnoticed"
+                )
         self._reserved_bytes = reserved_bytes(shutil.disk_usage(directory).free, self._survey.disks)
-        self._require_room(
-            sum((queue.size_bytes or 0) + PROPERTIES_BYTES * (queue.messages or 0) for queue in self._wanted.values())
-        )
+        wanted = self._wanted.values()
+        size_bytes = sum((queue.size_bytes or 0) + PROPERTIES_BYTES * (queue.messages or 0) for queue in wanted)
+        self._spool_file_bytes = max(SPOOL_FILE_BYTES_MIN, size_bytes // SPOOL_FILES)
+        self._require_room(size_bytes + min(size_bytes, self._spool_file_bytes))
 
     def save(self, sink: Sink) -> list[SavedQueue]:
         """Pass the batches to `sink`, and return the backup's index."""
+        with closing(Spool(self._directory, self._spool_file_bytes)) as spool:
+            queues = self._indexed(self._cut(spool))
+            spool.expect(blob for queue in queues for blob in queue.blobs)
+            sizes = [0] * len(queues)
+            for batch in batches(queues, spool.read):
+                self._require_room(len(batch.records))
+                sink(batch.head() + batch.records)
+                sizes[batch.queue] += len(batch.records)
+        return [replace(queue.saved, bytes=size) for queue, size in zip(queues, sizes, strict=True)]
 
+    def _cut(self, spool: Spool) -> list[HeldQueue]:
         def write(data: bytes) -> None:
             self._require_room(len(data))
-            sink(data)
+            spool.write(data)
 
+        choice = self._choice
+        argument = {
+            "known": [[*queue.key, queue.omission] for queue in self._index],
+            "open_vhosts": None if choice.is_everything else [] if choice.names else [choice.vhost],
+        }
         total = sum(queue.messages or 0 for queue in self._wanted.values())
-        queues = [[number, *self._index[number].key, live.type, live.leader] for number, live in self._wanted.items()]
-        answer = self._site.ask_about_messages("save", queues, BatchOperator(self._say, "saved", total, sink=write))
-        index = list(self._index)
-        for number, messages, size_bytes, problem in answer["saved"]:
-            index[number] = replace(index[number], messages=messages, bytes=size_bytes)
-            if problem:
-                counted = self._wanted[number].messages
-                left_out = counted - messages if counted is not None and counted > messages else None
-                index[number] = replace(index[number], omission=Omission.FAILED, left_out=left_out, problem=problem)
-        return index
+        answer = self._site.ask_about_messages("save", argument, BatchOperator(self._say, "saved", total, sink=write))
+        return [HeldQueue.from_json(queue) for queue in answer["queues"]]
+
+    def _indexed(self, held: Sequence[HeldQueue]) -> list[HeldQueue]:
+        """Return the queues of the index with what the cut has of them, and the newer ones that have messages."""
+        queues = {saved.key: HeldQueue(saved) for saved in self._index}
+        for queue in held:
+            saved = queue.saved
+            if queue.key in self._wanted or saved.messages:
+                counted = self._wanted[queue.key].messages if queue.key in self._wanted else None
+                if saved.left_out is None and counted is not None and counted > saved.messages:
+                    saved = replace(saved, left_out=counted - saved.messages)
+                queues[queue.key] = replace(queue, saved=saved)
+        return [queues[key] for key in sorted(queues)]
 
     def _require_room(self, size_bytes: int) -> None:
         free_bytes = shutil.disk_usage(self._directory).free
         if size_bytes > free_bytes - self._reserved_bytes:
-            raise _refusal(
+            raise OperationRefused(
                 f"the disk of {self._directory} has {size_in_words(free_bytes)} free, of which "
                 f"{size_in_words(self._reserved_bytes)} must stay free, and the messages need at least "
                 f"{size_in_words(size_bytes)} more. Make room, or choose queues with --queue"
             )
-
-
-def _refusal(reason: str) -> OperationRefused:
-    return OperationRefused(f"refused, no backup was written: {reason}")

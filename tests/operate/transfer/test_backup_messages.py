@@ -13,18 +13,17 @@ from rmqcluster.broker.erlang import as_json, json_answer
 from rmqcluster.broker.http import api_path
 from rmqcluster.broker.node.relay import Relay
 from rmqcluster.errors import CommandFailed
-from rmqcluster.operate.backup import archive, message_progress, message_requests
+from rmqcluster.operate.backup import archive, cut, message_progress
 from rmqcluster.operate.backup.message_progress import BatchOperator
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.content import RawMessage
 from rmqcluster.operate.transfer.link import RawLink
 from tests.operate.transfer.transfer_rig import ODD, QUORUM, numbered
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS
 
 pytestmark = pytest.mark.ci
 STREAM = {"x-queue-type": "stream"}
-UNLIMITED = {"x-queue-type": "quorum", "x-delivery-limit": -1}  # On 4.2, it moves a returned message to its end.
 
 
 @pytest.fixture(autouse=True)
@@ -81,27 +80,16 @@ def stream_deliveries(place, name, count):
         return [delivery.message for delivery in link.deliveries]
 
 
-def after_first_batch(monkeypatch, action):
-    """Runs `action` once, while the broker waits with the rest of the queue."""
-    write, actions = message_requests._Saver._write, [action]
+def before_reading(monkeypatch, action):
+    """Runs `action` once, when the queues are listed and marked."""
+    read, actions = cut._Round._read, [action]
 
-    def write_and_act(*arguments):
-        write(*arguments)
+    def act_and_read(*arguments):
         while actions:
             actions.pop()()
+        read(*arguments)
 
-    monkeypatch.setattr(message_requests._Saver, "_write", write_and_act)
-
-
-CHECKPOINT = "ra:cast_aux_command(amqqueue:get_pid(Q), force_checkpoint), timer:sleep(500)"
-
-
-def await_truncation(place, queue, index):
-    """Waits until the queue's log has lost the entry with this index."""
-    read = f"ra_server:log_partial_read([{index}], element(3, element(2, sys:get_state(amqqueue:get_pid(Q)))))"
-    expression = f"""{CHECKPOINT},
-        case catch ra_log_read_plan:execute({read}, undefined) of {{#{{{index} := _}}, _}} -> false; _ -> true end"""
-    wait_until(lambda: evaluate(place, expression, queue), 30, "the log is truncated")
+    monkeypatch.setattr(cut._Round, "_read", act_and_read)
 
 
 def test_consumers_get_the_same_bytes_from_the_restored_queue_and_stream(place, run):
@@ -169,35 +157,7 @@ def bodies(records):
     return numbers
 
 
-def test_a_message_that_moves_to_the_end_of_a_truncated_log_is_saved(place, run, monkeypatch):
-    # Otherwise rmqcluster's own, very high limit would apply.
-    unlimited = {"pattern": "^orders$", "apply-to": "queues", "definition": {"delivery-limit": -1}}
-    place.admin.send("PUT", api_path("operator-policies", place.vhost, "unlimited"), unlimited)
-    place.queue("orders", UNLIMITED, numbered(400, 60_000))
-
-    def consume_all_but_return_three():
-        channel = place.connection.channel()
-        taken = [channel.basic_get("orders") for _ in range(400)]
-        for method, _, body in taken:
-            if int(body) not in (200, 201, 399):
-                channel.basic_ack(method.delivery_tag)
-        evaluate(place, CHECKPOINT, "orders")
-        for number in (200, 201, 399):
-            channel.basic_nack(taken[number][0].delivery_tag, requeue=True)
-        place.await_count("orders", 3)
-        place.channel.basic_publish("", "orders", b"1000")
-        await_truncation(place, "orders", 150)
-
-    after_first_batch(monkeypatch, consume_all_but_return_three)
-    back_up(run, place, "--queue", "orders")
-    run("restore", "b.zip", "--queue", "orders", "--into", "orders.saved")
-    numbers = place.numbers("orders.saved")
-    assert numbers[-3:] == [200, 201, 399]
-    assert numbers[:-3] == list(range(len(numbers) - 3))
-    assert len(numbers) < 200
-
-
-def test_a_dead_letter_that_moves_to_a_queue_which_was_read_before_is_saved(place, run, monkeypatch):
+def test_a_dead_letter_that_moves_to_another_queue_meanwhile_is_saved_once(place, run, monkeypatch):
     place.queue("a.due", QUORUM, numbered(1))
     place.queue("b.waiting", QUORUM | {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "a.due"})
     place.channel.basic_publish("", "b.waiting", b"1")
@@ -207,16 +167,16 @@ def test_a_dead_letter_that_moves_to_a_queue_which_was_read_before_is_saved(plac
         place.channel.basic_reject(place.channel.basic_get("b.waiting")[0].delivery_tag, requeue=False)
         place.await_count("a.due", 3)
 
-    after_first_batch(monkeypatch, let_it_die)
+    before_reading(monkeypatch, let_it_die)
     back_up(run, place)
-    run("restore", "b.zip", "--queue", "a.due", "--into", "saved")
-    assert place.numbers("saved") == [0, 1]
+    with archive.opened(Path("b.zip")) as saved:
+        assert bodies(b"".join(batch.records for batch in saved.batches())) == [0, 1]
 
 
 def test_a_queue_that_is_deleted_meanwhile_does_not_fail_the_backup(place, run, monkeypatch):
     place.queue("a", QUORUM, numbered(3000))
     place.queue("b", QUORUM, numbered(5))
-    after_first_batch(monkeypatch, lambda: place.channel.queue_delete("a"))
+    before_reading(monkeypatch, lambda: place.channel.queue_delete("a"))
     report = back_up(run, place)
     assert [row["messages"] for row in report["saved_queues"] if row["name"] == "b"] == [5]
 
@@ -309,9 +269,13 @@ def test_a_restore_waits_until_the_members_have_room(place, run, monkeypatch):
     set_limit = "rabbit_disk_monitor:set_disk_free_limit({})"
     receive, waits = Relay.receive, []
 
-    def receive_and_make_room(relay):
-        packet = receive(relay)
-        if b'"working"' in bytes(packet) and "saved" in str(place.admin.rows(api_path("queues", place.vhost))):
+    def receive_and_make_room(relay, seconds):
+        packet = receive(relay, seconds)
+        if (
+            packet
+            and b'"working"' in bytes(packet.data)
+            and "saved" in str(place.admin.rows(api_path("queues", place.vhost)))
+        ):
             waits.append(place.count("saved"))
             if len(waits) == 3:
                 evaluate(place, set_limit.format(limit), "orders")

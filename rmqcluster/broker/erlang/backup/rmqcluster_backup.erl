@@ -1,12 +1,9 @@
-%% Serves one command that saves or restores messages. message_requests.py is its other side.
+%% Serves one command or service that saves or restores messages. connection.py is its other side.
 %% A packet is the length of a JSON object, that object, and a batch of records, which may be empty. The process ends
 %% with the command, and leaves nothing behind but a restore's position.
 -module(rmqcluster_backup).
--export([serve/1, send_batch/2, keep_alive/0, await/2, fail/2, lookup/1, spare_memory/2]).
--export([batch_messages/0, batch_bytes/0]).
+-export([serve/1, send/2, receive_packet/0, keep_alive/0, await/2, attempt/1, fail/2, lookup/1, spare_memory/2]).
 
-batch_messages() -> 1000.
-batch_bytes() -> 4 * 1024 * 1024.
 patience_ms() -> 60000.
 
 serve(Relay) ->
@@ -19,24 +16,33 @@ serve(Relay) ->
 
 serve_requests() ->
     {Request, Batch} = receive_packet(),
-    Answer = try handle(Request, Batch) catch
+    case attempt(fun() -> handle(Request, Batch) end) of
+        {Answer, Records} -> send(Answer, Records);
+        Answer -> send(Answer, <<>>)
+    end,
+    erlang:garbage_collect(),  % This process may now be idle for long, and would keep large binaries.
+    serve_requests().
+
+%% Returns what Fun returns or, if it fails, a map with the `problem`.
+attempt(Fun) ->
+    try Fun() catch
         throw:{problem, Text} -> #{problem => Text};
-        throw:{refusal, Text} -> #{refusal => Text};
         %% The reason is cut short, because it may hold a message.
         error:Reason:Stack -> #{problem => text("~0tP in ~0tP", [Reason, 6, hd(Stack), 4])};
         exit:Reason when Reason =/= normal -> #{problem => text("~0tP", [Reason, 6])}
-    end,
-    send(Answer, <<>>),
-    serve_requests().
+    end.
 
 handle(#{<<"verb">> := <<"survey">>}, _) -> rmqcluster_backup_survey:run();
-handle(#{<<"verb">> := <<"read">>} = Request, _) ->
-    await_memory(),
-    case [{amqqueue:get_type(Q), Q} || Q <- lookup(Request)] of
-        [{rabbit_quorum_queue, Q}] -> rmqcluster_backup_quorum:read(Q, Request);
-        [{rabbit_stream_queue, Q}] -> rmqcluster_backup_stream:read(Q, Request);
-        _ -> #{deleted => true}
-    end;
+handle(#{<<"verb">> := <<"cut">>, <<"step">> := Step} = Request, _) ->
+    keep_alive(),
+    rmqcluster_backup_cut:step(Step, Request);
+handle(#{<<"verb">> := <<"evaluate">>, <<"ms">> := Ms}, Text) ->
+    keep_alive(),
+    {ok, Tokens, _} = erl_scan:string(unicode:characters_to_list(Text)),
+    {ok, Expressions} = erl_parse:parse_exprs(Tokens),
+    %% A process of its own keeps the expression's garbage and stray messages away from this one.
+    Evaluate = fun() -> base64:decode(element(2, erl_eval:exprs(Expressions, []))) end,
+    {#{}, erpc:call(node(), Evaluate, Ms)};
 handle(Request, Batch) -> rmqcluster_backup_writer:handle(Request, Batch).
 
 %% Returns the queue that a request names, in a list that is empty if there is none.
@@ -44,18 +50,6 @@ lookup(#{<<"vhost">> := VHost, <<"name">> := Name}) ->
     case rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)) of
         {ok, Q} -> [Q];
         {error, not_found} -> []
-    end.
-
-%% Sends a batch that was read, and returns when the command has taken it and this broker has memory for the next.
-send_batch(Facts, Records) ->
-    send(Facts#{batch => true}, Records),
-    {#{<<"verb">> := <<"next">>}, _} = receive_packet(),
-    await_memory().
-
-%% A shortage of memory is a refusal, which ends the whole backup, and not a problem of one queue.
-await_memory() ->
-    try await(fun() -> -spare_memory(node(), 0.9) end, <<>>)
-    catch throw:{problem, _} -> throw({refusal, text("~ts is close to its memory alarm", [node()])})
     end.
 
 %% Tells the command that work goes on, and ends this process if the command has ended.

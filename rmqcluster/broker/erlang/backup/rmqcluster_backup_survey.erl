@@ -1,13 +1,29 @@
 %% Counts the messages of all queues, and measures the members' disks. The queues are asked, because statistics lag.
 -module(rmqcluster_backup_survey).
--export([run/0]).
+-export([run/0, queues/0, rows/1, type/1]).
 
 answer_ms() -> 10000.
-at_once() -> 100.
+at_once() -> 500.
 
 run() ->
     Disks = [Disk || Node <- rabbit_nodes:list_running(), Disk <- disk(Node)],
-    #{queues => rows(rabbit_amqqueue:list()), disks => Disks, positions => rmqcluster_backup_writer:positions()}.
+    #{queues => rows(element(2, queues())), disks => Disks, positions => rmqcluster_backup_writer:positions()}.
+
+%% Returns {IsCurrent, Queues}. They are taken from Khepri itself, because a member's cache of it may lack a queue.
+%% IsCurrent is false if this member cannot catch up with the others first, so that it may not know the newest queues.
+queues() ->
+    case catch rabbit_khepri:is_enabled() of
+        true ->
+            Store = rabbit_khepri:get_store_id(),
+            IsCurrent = (catch khepri:fence(Store, answer_ms())) =:= ok,
+            Any = {if_name_matches, any, undefined},
+            try khepri:get_many(Store, rabbit_db_queue:khepri_queue_path(Any, Any), #{favor => low_latency}) of
+                {ok, Found} -> {IsCurrent, [Q || Q <- maps:values(Found), is_tuple(Q)]};
+                _ -> {false, rabbit_amqqueue:list()}
+            catch error:undef -> {IsCurrent, rabbit_amqqueue:list()}  % Its paths were different before RabbitMQ 4.0.
+            end;
+        _ -> {true, rabbit_amqqueue:list()}
+    end.
 
 %% Returns [VHost, Name, Type, Node, Messages, Bytes] for each queue. The counts are null if it does not answer.
 rows([]) -> [];
@@ -26,13 +42,15 @@ answer({Pid, Monitor}, Until) ->
 
 row(Q, Answer) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Q),
-    Type = case amqqueue:get_type(Q) of
+    [VHost, Name, type(Q) | case Answer of {counted, Counts} -> Counts; _ -> [node(), null, null] end].
+
+type(Q) ->
+    case amqqueue:get_type(Q) of
         rabbit_quorum_queue -> quorum;
         rabbit_stream_queue -> stream;
         rabbit_classic_queue -> classic;
         Other -> Other
-    end,
-    [VHost, Name, Type | case Answer of {counted, Counts} -> Counts; _ -> [node(), null, null] end].
+    end.
 
 counts(Q) -> counts(amqqueue:get_type(Q), Q).
 
@@ -43,7 +61,8 @@ counts(rabbit_quorum_queue, Q) ->
         discard_checkout_message_bytes], Machine),
     [Node, map_get(num_messages, Machine), lists:sum(maps:values(Sizes))];
 counts(rabbit_stream_queue, Q) ->
-    Node = node(rmqcluster_backup_stream:writer(Q)),
+    Writer = rmqcluster_backup_stream:writer(Q),
+    Node = node(Writer),
     Call = fun(Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments) end,
     #{offset := Last, first_offset := First} = Call(osiris_counters, overview, [{osiris_writer, amqqueue:get_name(Q)}]),
     Stream = maps:with([name], amqqueue:get_type_state(Q)),
@@ -51,7 +70,7 @@ counts(rabbit_stream_queue, Q) ->
     Segments = Call(filelib, wildcard, ["*.segment", Directory]),
     Bytes = lists:sum([Call(filelib, file_size, [filename:join(Directory, Segment)]) || Segment <- Segments]),
     %% The counters of a stream with one message equal those of an empty one.
-    #{last_chunk_id := LastChunk} = osiris:get_stats(rmqcluster_backup_stream:writer(Q)),
+    #{last_chunk_id := LastChunk} = osiris:get_stats(Writer),
     [Node, if LastChunk < 0 -> 0; true -> max(1, Last + 1 - First) end, Bytes];
 counts(_, Q) ->
     [{messages, Messages}, {message_bytes, Bytes}] = rabbit_amqqueue:info(Q, [messages, message_bytes]),

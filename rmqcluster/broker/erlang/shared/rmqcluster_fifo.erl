@@ -3,7 +3,7 @@
 %%
 %% A message is [Index | Header]. RabbitMQ 4.3 packs a small one's size and its index of 44 bits into one integer.
 -module(rmqcluster_fifo).
--export([consumers/1, next/2, dead_letters/1, messages/1, has_dead_letter_exchange/1]).
+-export([consumers/1, next/2, dead_letters/1, messages/1, has_consumers/1]).
 -export([index/1, body_bytes/1, expiry/1, returns/1]).
 
 %% Returns {Key, Process, MessagesById} for each active consumer. Their position in the state depends on the release, so
@@ -36,16 +36,21 @@ dead_letter_state(State) ->
     [Part] = [Field || Field <- tuple_to_list(State), is_tuple(Field), element(1, Field) =:= rabbit_fifo_dlx],
     Part.
 
-%% Returns {Lists, Total}: every message that the queue holds in any way, and how many it claims to have. The long lists
-%% are the queue's own, so nothing large is built. The positions are those of the machine versions 4 to 8.
+%% Returns every message that the queue holds in any way. The positions are those of the machine versions 4 to 8.
+%% - `lanes` has {Lane, Back, Front} for each priority with ready messages. Front is in the order of the log, and Back,
+%%   which follows it, is in reverse order. These are the queue's own lists, so nothing large is built. Messages leave
+%%   only from Front, and when that is empty, Back takes its place. Lanes are comparable only within one `layout`.
+%% - `ready` is the number of messages in the lanes, `irregular` has the others, and `total` is the queue's own count.
 messages(State) when tuple_size(State) =:= 18 ->
     [Ready, Total, Returns, Consumers, Waiting, Delayed] = [element(At, State) || At <- [3, 4, 5, 10, 15, 18]],
     Held = [Message || {_, Consumer} <- maps:to_list(Consumers) ++ Waiting, Message <- maps:values(held_by(Consumer))],
     Dead = dead(dead_letter_state(State)),
-    {[Held, lqueue:to_list(Returns), delayed(Delayed), Dead | ready(Ready)], Total + length(Dead)}.
+    {Count, Lanes} = ready(Ready),
+    #{layout => element(1, Ready), lanes => [Lane || {_, _, [_ | _]} = Lane <- Lanes], ready => Count,
+        irregular => [Held, lqueue:to_list(Returns), delayed(Delayed), Dead], total => Total + length(Dead)}.
 
-ready({rabbit_fifo_q, {HighIn, HighOut}, {In, Out}, _, _}) -> [HighIn, HighOut, In, Out];
-ready({pq, Buckets, _, _}) -> [List || {_, In, Out} <- maps:values(Buckets), List <- [In, Out]].
+ready({rabbit_fifo_q, {HighIn, HighOut}, {In, Out}, Count, _}) -> {Count, [{0, HighIn, HighOut}, {1, In, Out}]};
+ready({pq, Buckets, Count, _}) -> {Count, [{Lane, In, Out} || {Lane, {_, In, Out}} <- maps:to_list(Buckets)]}.
 
 delayed({delayed, Tree, _, _}) -> gb_trees:values(Tree);
 delayed([]) -> [].
@@ -54,7 +59,7 @@ dead({rabbit_fifo_dlx, Consumer, Discards, _, _, _}) ->
     Sent = case Consumer of undefined -> []; {dlx_consumer, _, _, CheckedOut, _} -> maps:values(CheckedOut) end,
     [Message || [_Reason | Message] <- Sent ++ lqueue:to_list(Discards)].
 
-has_dead_letter_exchange(State) -> element(5, element(2, State)) =/= undefined.
+has_consumers(State) -> map_size(element(10, State)) > 0 orelse element(15, State) =/= [].
 
 %% Returns the index of a message's entry in the Raft log.
 index([Index | _]) -> Index;

@@ -1,0 +1,69 @@
+"""Keeps the blobs of a cut on disk until they are written to a backup's file.
+
+Only the end of a cut shows which of the messages that it has read belong to it, so they cannot go there at once.
+"""
+
+import tempfile
+from collections import Counter
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import IO
+
+from rmqcluster.operate.backup.blob import Blob
+
+
+class Spool:
+    """A sequence of bytes in files that have no name, so that a killed command leaves nothing behind.
+
+    A blob's number is its position in the sequence. Each file is freed as soon as its blobs are read, so the spool and
+    the backup together need only one file's size more than the backup. Close it after use.
+    """
+
+    def __init__(self, directory: Path, file_bytes: int) -> None:
+        self._directory = directory
+        self._file_bytes = file_bytes
+        self._files: list[IO[bytes]] = []
+        self._size = 0
+        self._unread: Counter[int] = Counter()  # how many expected blobs each file has
+
+    def write(self, data: bytes) -> None:
+        rest = memoryview(data)
+        for number, _, size in self._pieces(Blob(self._size, len(data))):
+            if number == len(self._files):
+                self._files.append(tempfile.TemporaryFile(dir=self._directory))  # noqa: SIM115 - see `close`
+            self._files[number].write(rest[:size])
+            rest = rest[size:]
+        self._size += len(data)
+
+    def expect(self, blobs: Iterable[Blob]) -> None:
+        """Say which blobs will be read, each once. Nothing more may be written."""
+        self._unread = Counter(number for blob in blobs for number, _, _ in self._pieces(blob))
+        for number, file in enumerate(self._files):
+            if not self._unread[number]:
+                file.close()
+
+    def read(self, blob: Blob) -> bytes:
+        pieces = []
+        for number, start, size in self._pieces(blob):
+            self._files[number].seek(start)
+            pieces.append(self._files[number].read(size))
+            self._unread[number] -= 1
+            if not self._unread[number]:
+                self._files[number].close()
+        return b"".join(pieces)
+
+    def close(self) -> None:
+        for file in self._files:
+            with suppress(OSError):  # A full disk refuses the buffer's rest, which nobody needs any more.
+                file.close()
+
+    def _pieces(self, blob: Blob) -> list[tuple[int, int, int]]:
+        """Return the file's number, the start in it, and the size of each piece of a blob."""
+        pieces = []
+        position, end = blob.number, blob.number + blob.size
+        while position < end:
+            number, start = divmod(position, self._file_bytes)
+            pieces.append((number, start, min(end - position, self._file_bytes - start)))
+            position += pieces[-1][2]
+        return pieces
