@@ -12,9 +12,12 @@ import pytest
 from rmqcluster.deploy.rollout import upgrade
 from rmqcluster.errors import ExitCode
 from rmqcluster.operate.backup import archive, message_requests
-from rmqcluster.operate.backup.batches import POSITION, Batch, read_batches
+from rmqcluster.operate.backup.batches import POSITION, SavedQueue, read_batches
+from rmqcluster.operate.backup.blob import Blob
+from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, Part
 from rmqcluster.operate.backup.message_choice import DiskSpace
 from rmqcluster.operate.backup.message_saving import reserved_bytes
+from rmqcluster.operate.backup.reading import failed
 from rmqcluster.operate.feature_flags import FeatureFlags, FlagSurvey
 from rmqcluster.operate.session import Session
 from rmqcluster.tasks.storage.schema import LANDMARK
@@ -40,14 +43,19 @@ class Queues:
         queues = [["/fog", name, kind, "rabbit@a", counts[name], 5 * counts[name]] for name, kind in kinds.items()]
         return {"queues": queues, "disks": [], "positions": {}}
 
-    def save(self, _, queues, operator):
-        saved = []
-        for number, _, name, *_ in queues:
-            records = [] if name in self.problems else self.messages.get(name, [])
-            for record in records:
-                operator.write(Batch(number, 1, record).head() + record)
-            saved.append([number, len(records), sum(map(len, records)), self.problems.get(name, "")])
-        return {"saved": saved}
+    def save(self, _, argument, operator):
+        queues, position = [], 0
+        for vhost, name, omission in argument["known"]:
+            problem = self.problems.get(name, "")
+            parts = []
+            for record in () if omission or problem else self.messages.get(name, []):
+                data = ROW_COUNT.pack(1) + ROW.pack(position, 0, 1, len(record)) + record
+                operator.write(data)
+                parts.append(Part(Blob(position, len(data)), position, position, 1, len(record), ((0, position),)))
+                position += len(data)
+            held = HeldQueue(SavedQueue(vhost, name, "quorum", len(parts)), tuple(parts), heads=((0, 0),))
+            queues.append(failed(held, problem) if problem else held)
+        return {"queues": [held.as_json() for held in queues]}
 
     def restore(self, _, argument, operator):
         if argument["step"] != "write":
