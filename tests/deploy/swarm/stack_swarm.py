@@ -179,6 +179,9 @@ class Api:
         spec = {"Name": name, "Data": base64.b64encode(data).decode(), "Labels": labels}
         self.swarm.stored[name] = {"ID": name, "Spec": spec}
 
+    def volumes(self):
+        return {"Volumes": [{"Name": name} for name in self.swarm.volumes]}
+
     def inspect_volume(self, name):
         if name not in self.swarm.volumes:
             raise Missing(name)
