@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup.archive import Manifest
 from rmqcluster.operate.backup.batches import SavedQueue
 from rmqcluster.operate.backup.contents import Inventory, Replicated
@@ -72,7 +72,7 @@ def records_of(point: Point) -> dict[str, list[bytes]]:
     return found
 
 
-def restored(storage: Storage, key: Key) -> dict[int, dict[str, list[bytes]]]:
+def restored(storage: Storage, key: BackupKey) -> dict[int, dict[str, list[bytes]]]:
     """Read all messages of each listed point, as a new process would."""
     repository = Repository(storage, key)
     return {point.number: records_of(repository.point(point.number)) for point in repository.listing().points}

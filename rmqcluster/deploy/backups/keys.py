@@ -33,13 +33,13 @@ class Undecryptable(CommandFailed):
 
 
 @dataclass(frozen=True, slots=True)
-class Key:
+class BackupKey:
     """An age identity. `str` and `repr` hide it."""
 
     identity: Secret
 
     @classmethod
-    def generate(cls) -> "Key":
+    def generate(cls) -> "BackupKey":
         return cls(Secret(str(_age().x25519.Identity.generate())))
 
     @property
@@ -110,25 +110,25 @@ class _Watched:
     def _call(self, method: Any, *arguments: object) -> Any:
         try:
             return method(*arguments)
-        except BaseException as error:
+        except (Exception, KeyboardInterrupt, SystemExit) as error:
             self._error = self._error or error
             raise
 
 
 @dataclass(frozen=True, slots=True)
-class Keys:
+class BackupKeys:
     """What a key file has."""
 
-    points: Key
+    points: BackupKey
     directory_recipient: str = ""  # empty if the file has nothing but the points' key
-    directory: Key | None = None  # only in `backup.key`
+    directory: BackupKey | None = None  # only in `backup.key`
 
     @classmethod
-    def generate(cls) -> "Keys":
-        directory = Key.generate()
-        return cls(Key.generate(), directory.recipient, directory)
+    def generate(cls) -> "BackupKeys":
+        directory = BackupKey.generate()
+        return cls(BackupKey.generate(), directory.recipient, directory)
 
-    def without_directory_key(self) -> "Keys":
+    def without_directory_key(self) -> "BackupKeys":
         return replace(self, directory=None)
 
     def as_text(self) -> str:
@@ -147,7 +147,7 @@ def encrypt_to(recipient: str, data: bytes) -> bytes:
     return bytes(_age().encrypt(data, [_age().x25519.Recipient.from_str(recipient)]))
 
 
-def parse_keys(text: str, name: str) -> Keys:
+def parse_keys(text: str, name: str) -> BackupKeys:
     """Parse the content of the key file `name`. Raises ConfigurationError, which never shows that content."""
     found = []
     recipient = ""
@@ -158,7 +158,7 @@ def parse_keys(text: str, name: str) -> Keys:
             # A password manager's field may have joined all lines into one, which then looks like a comment.
             is_joined = line.startswith(_FIRST_COMMENT)
             words = _IDENTITY.findall(line) if is_joined else [] if line.startswith("#") else line.split()
-            found += [Key(Secret(str(_age().x25519.Identity.from_str(word)))) for word in words]
+            found += [BackupKey(Secret(str(_age().x25519.Identity.from_str(word)))) for word in words]
         except (_age().IdentityError, _age().RecipientError, UnicodeError):
             raise _unusable(name, f"line {number} is damaged, or is not a key of age") from None
     if len(found) not in (1, 2):
@@ -166,19 +166,19 @@ def parse_keys(text: str, name: str) -> Keys:
     if len(found) == 1:
         if recipient == found[0].recipient:
             raise _unusable(name, "its first key is missing")
-        return Keys(found[0], recipient)
+        return BackupKeys(found[0], recipient)
     points, directory = found
     if recipient not in ("", directory.recipient) or points == directory:
         raise _unusable(name, "its keys were exchanged or replaced")
-    return Keys(points, directory.recipient, directory)
+    return BackupKeys(points, directory.recipient, directory)
 
 
-def read_keys(path: Path) -> Keys:
+def read_keys(path: Path) -> BackupKeys:
     """Read either kind of key file, which may be a pipe from a password manager. Raises ConfigurationError."""
     return parse_keys(files.read_text(path, _FILE_BYTES_MAX, pipes=True), str(path))
 
 
-def find_keys(directory: Path) -> Keys | None:
+def find_keys(directory: Path) -> BackupKeys | None:
     """Return the keys in a cluster's directory, or None if it has neither file. Raises ConfigurationError."""
     paths = [path for name in (KEY_FILE, POINTS_KEY_FILE) if (path := directory / name).exists() or path.is_symlink()]
     found = [read_keys(path) for path in paths]
@@ -189,7 +189,7 @@ def find_keys(directory: Path) -> Keys | None:
     return next((keys for keys in found if keys.directory_recipient), found[0] if found else None)
 
 
-def ensure_keys(directory: Path, new: Keys | None = None) -> tuple[Keys, bool]:
+def ensure_keys(directory: Path, new: BackupKeys | None = None) -> tuple[BackupKeys, bool]:
     """Return the keys in a cluster's directory, and whether they were created now. No file is ever replaced.
 
     A directory without keys gets `new`, if they are given. Raises Busy, CommandFailed or ConfigurationError.
@@ -197,7 +197,7 @@ def ensure_keys(directory: Path, new: Keys | None = None) -> tuple[Keys, bool]:
     try:
         with atomic.locked(directory, Busy):
             found = find_keys(directory)
-            keys = found or new or Keys.generate()
+            keys = found or new or BackupKeys.generate()
             # The full file comes first, so that a crash leaves no recipient whose key is lost.
             if found is None:
                 atomic.write_file(directory / KEY_FILE, keys.as_text().encode())
@@ -218,3 +218,8 @@ def _age() -> Any:
     import pyrage  # type: ignore[import-untyped]
 
     return pyrage
+
+
+# Earlier names, until their importers have changed.
+Key = BackupKey
+Keys = BackupKeys

@@ -12,8 +12,8 @@ from rmqcluster.deploy.backups.keys import (
     AGE_HEADER,
     KEY_FILE,
     POINTS_KEY_FILE,
-    Key,
-    Keys,
+    BackupKey,
+    BackupKeys,
     Undecryptable,
     encrypt_to,
     ensure_keys,
@@ -23,7 +23,7 @@ from rmqcluster.deploy.backups.keys import (
 )
 from rmqcluster.errors import ConfigurationError
 
-KEYS = Keys.generate()
+KEYS = BackupKeys.generate()
 POINTS, DIRECTORY = KEYS.points.identity.value, KEYS.directory.identity.value
 DATA = os.urandom(200_000)
 
@@ -88,7 +88,7 @@ def test_a_copy_of_the_file_is_read_as_people_keep_it(tmp_path: Path, content: b
         (KEYS.as_text()[:-5], "line 5 is damaged"),
         (KEYS.as_text().replace(POINTS, ""), "first key is missing"),
         (KEYS.as_text().replace(POINTS, "") + POINTS, "exchanged"),
-        (KEYS.as_text() + Keys.generate().as_text(), "4 keys"),
+        (KEYS.as_text() + BackupKeys.generate().as_text(), "4 keys"),
     ],
     ids=["empty", "cut", "cut in front", "recipient", "missing", "exchanged", "two files"],
 )
@@ -113,7 +113,7 @@ def test_a_damaged_or_foreign_file_is_refused() -> None:
     whole = KEYS.points.encrypt(DATA)
     at_a_chunks_end = whole[: -(len(DATA) % 2**16 + 16)]
 
-    for data in (b"", whole[:50], whole[:-1], at_a_chunks_end, whole + b"x", Key.generate().encrypt(DATA)):
+    for data in (b"", whole[:50], whole[:-1], at_a_chunks_end, whole + b"x", BackupKey.generate().encrypt(DATA)):
         with pytest.raises(Undecryptable):
             KEYS.points.decrypt_file(io.BytesIO(data), io.BytesIO())
         with pytest.raises(Undecryptable):

@@ -15,7 +15,7 @@ from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.atomic import sync_directory
 from rmqcluster.operate.backup.message_choice import DiskSpace
 from rmqcluster.operate.backup.message_saving import reserved_bytes
-from rmqcluster.operate.backup.points.patience import PATIENCE_SECONDS, Patience, Progress
+from rmqcluster.operate.backup.points.patience import PATIENCE_SECONDS, CallProgress, Patience
 from rmqcluster.operate.backup.points.storage import (
     UNFINISHED,
     StorageFailed,
@@ -43,7 +43,7 @@ class DirectoryStorage:
         return str(self._path)
 
     def get(self, name: str) -> bytes | None:
-        def read(progress: Progress) -> bytes | None:
+        def read(progress: CallProgress) -> bytes | None:
             chunks = []
             with suppress(FileNotFoundError), (self._path / name).open("rb") as file:
                 while chunk := file.read(CHUNK_BYTES):
@@ -55,7 +55,7 @@ class DirectoryStorage:
         return self._run(f"read {name} from", read)
 
     def list(self, folder: str) -> dict[str, int]:
-        def sizes(progress: Progress) -> dict[str, int]:
+        def sizes(progress: CallProgress) -> dict[str, int]:
             found = {}
             with suppress(FileNotFoundError), os.scandir(self._path / folder) as entries:
                 for entry in entries:
@@ -74,7 +74,7 @@ class DirectoryStorage:
         return self._write(name, data, _link)
 
     def delete(self, name: str) -> None:
-        def unlink(_: Progress) -> None:
+        def unlink(_: CallProgress) -> None:
             with suppress(FileNotFoundError):
                 (self._path / name).unlink()
                 sync_directory((self._path / name).parent)  # A manifest must be gone before its packs go.
@@ -87,7 +87,7 @@ class DirectoryStorage:
                 self.delete(name)
 
     def spare_bytes(self) -> int:
-        def free(_: Progress) -> int:
+        def free(_: CallProgress) -> int:
             return shutil.disk_usage(next(path for path in (self._path, *self._path.parents) if path.exists())).free
 
         free_bytes = self._run("measure", free)
@@ -105,7 +105,7 @@ class DirectoryStorage:
             raise StorageFull(f"the disk of {self} is full{reserve}. Make room there")
         path, temporary = self._path / name, self._path / temporary_name(name)
 
-        def write(progress: Progress) -> bool:
+        def write(progress: CallProgress) -> bool:
             for directory in (temporary.parent, path.parent):
                 _create(directory)
             try:
@@ -124,7 +124,7 @@ class DirectoryStorage:
 
         return self._run(f"write {name} to", write)
 
-    def _run(self, action: str, work: Callable[[Progress], T]) -> T:
+    def _run(self, action: str, work: Callable[[CallProgress], T]) -> T:
         try:
             return self._patience.run(work)
         except OSError as error:

@@ -74,7 +74,7 @@ class Draft:
     ) -> PointSummary:
         """Complete the point. `pins` are the new ones; for `kept`, see `PointSummary`.
 
-        Raises Damaged, Overtaken, PointTooLarge or StorageFailed. After the last, the point may still exist.
+        Raises Damaged, PointOvertaken, PointTooLarge or StorageFailed. After the last, the point may still exist.
         """
         self._flush()
         packs = self._needed_packs(contents.blobs())
@@ -118,12 +118,12 @@ class Draft:
 
     def _rewritten(self, group: Mapping[Pack, Sequence[Blob]]) -> Pack | None:
         """Copy these blobs into one new pack. Return None if there is no room for it."""
-        copies = {}
+        copies: dict[int, bytes] = {}
         for pack, content in zip(group, self._upload.read_packs([pack.stored for pack in group]), strict=True):
             blobs = unpacked(content)
             copies |= {blob.number: blobs[blob.number] for blob in group[pack]}
         stored = self._upload.add_pack_if_room(packed(copies))
-        return stored and Pack(stored, min(copies), max(copies), sum(map(len, copies.values())))
+        return None if stored is None else Pack(stored, min(copies), max(copies), sum(map(len, copies.values())))
 
     def _store_document(self, name: str, text: str) -> Document:
         previous = self.previous.stored.documents.get(name) if self.previous else None

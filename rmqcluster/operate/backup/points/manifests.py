@@ -6,17 +6,17 @@ a delta against that. The object begins with a line that has its format, and JSO
 A writer that gives up a number leaves an *abandoned* manifest there, so that nobody can complete that point any more.
 """
 
-import json
 import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
 from datetime import UTC, datetime
 from typing import Any, TypeVar
 
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.cluster.core.points import Gap
 from rmqcluster.operate.backup.archive import Dumped, Manifest
 from rmqcluster.operate.backup.points.deltas import Delta, as_text
-from rmqcluster.operate.backup.points.objects import FORMAT, NewerFormat, Stored, point_name
+from rmqcluster.operate.backup.points.objects import FORMAT, NewerPointFormat, Stored, point_name
 from rmqcluster.operate.backup.points.summary import Pin, PointSummary
 from rmqcluster.operate.backup.retention import RowCount
 
@@ -76,14 +76,14 @@ def _delta_as_json(delta: Delta | Stored | None) -> object:
 def decode(content: bytes, name: str, place: object) -> PointManifest | None:
     """Parse the manifest that was found under `name`. Return None if it is an abandoned one.
 
-    Raises NewerFormat, or ValueError with what is wrong.
+    Raises NewerPointFormat, or ValueError with what is wrong.
     """
     if (head := _HEAD.match(content)) is None:
         raise ValueError("is not the manifest of a point")
     if int(head[1]) > FORMAT:
-        raise NewerFormat(f"{name} in {place}", int(head[1]))
+        raise NewerPointFormat(f"{name} in {place}", int(head[1]))
     try:
-        body = json.loads(content[head.end() :])
+        body = parse_json(content[head.end() :])
         written_as = body["name"]
         manifest = None if body.get("abandoned") else _manifest(body)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
@@ -105,7 +105,7 @@ def _manifest(body: Any) -> PointManifest:
         "kept": tuple(summary["kept"]),
     }
     documents = {
-        name: Document(sha256, base and Stored(*base), _parse_delta(delta), spent_bytes)
+        name: Document(sha256, None if base is None else Stored(*base), _parse_delta(delta), spent_bytes)
         for name, (sha256, base, delta, spent_bytes) in body["documents"].items()
     }
     return PointManifest(_record(PointSummary, summary, **parsed), documents, body["next_blob"])

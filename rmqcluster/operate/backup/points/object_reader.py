@@ -1,14 +1,14 @@
 """Fetches a repository's objects and documents, and checks each against the reference to it."""
 
 import hashlib
-import json
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from typing import TypeVar
 
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.points import deltas
 from rmqcluster.operate.backup.points.manifests import Document
@@ -23,7 +23,7 @@ PARALLEL_REQUESTS = 8
 class ObjectReader:
     """Every method raises Damaged or StorageFailed."""
 
-    def __init__(self, storage: ReadableStorage, key: Key) -> None:
+    def __init__(self, storage: ReadableStorage, key: BackupKey) -> None:
         self.storage = storage
         self.key = key
 
@@ -70,7 +70,7 @@ class ObjectReader:
     def text(self, document: Document, fetched: Mapping[Stored, bytes] | None = None) -> str:
         text = self.content(document.base, fetched).decode() if document.base else ""
         if isinstance(document.delta, Stored):
-            text = deltas.applied(text, json.loads(self.content(document.delta, fetched)))
+            text = deltas.applied(text, parse_json(self.content(document.delta, fetched)))
         elif document.delta is not None:
             text = deltas.applied(text, document.delta)
         if hashlib.sha256(text.encode()).hexdigest() != document.sha256:
@@ -96,5 +96,5 @@ def in_parallel(work: Callable[[T], R], items: Iterable[T], ahead: int = PARALLE
 def _fulfil(future: Future[R], work: Callable[[T], R], item: T) -> None:
     try:
         future.set_result(work(item))
-    except BaseException as error:
+    except Exception as error:
         future.set_exception(error)

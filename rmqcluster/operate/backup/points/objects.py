@@ -15,7 +15,8 @@ import secrets
 import zlib
 from typing import NamedTuple
 
-from rmqcluster.deploy.backups.keys import Key, Undecryptable
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.deploy.backups.keys import BackupKey, Undecryptable
 from rmqcluster.errors import CommandFailed
 
 FORMAT = 1
@@ -39,7 +40,7 @@ class ForeignRepository(CommandFailed):
     """A repository was written with another key."""
 
 
-class NewerFormat(CommandFailed):
+class NewerPointFormat(CommandFailed):
     """A later release has written to a repository."""
 
     def __init__(self, subject: object, number: int) -> None:
@@ -83,11 +84,11 @@ def compressed(data: bytes) -> bytes:
     return zlib.compress(data, 1 if len(zlib.compress(sample, 1)) < 0.9 * len(sample) else 0)
 
 
-def sealed(key: Key, data: bytes) -> bytes:
+def sealed(key: BackupKey, data: bytes) -> bytes:
     return key.encrypt(compressed(data))
 
 
-def unsealed(key: Key, data: bytes) -> bytes:
+def unsealed(key: BackupKey, data: bytes) -> bytes:
     """Raises Undecryptable."""
     try:
         return zlib.decompress(key.decrypt(data))
@@ -95,14 +96,18 @@ def unsealed(key: Key, data: bytes) -> bytes:
         raise Undecryptable("it is not an object of a repository") from error
 
 
-def label(key: Key) -> bytes:
+def label(key: BackupKey) -> bytes:
     return json.dumps({"rmqcluster_points_format": FORMAT, "key": key.fingerprint}).encode() + b"\n"
 
 
 def parse_label(data: bytes) -> tuple[int, str] | None:
     """Return the format and the key's fingerprint, or None if the label is damaged."""
     try:
-        fields = json.loads(data)
+        fields = parse_json(data)
         return int(fields["rmqcluster_points_format"]), str(fields.get("key"))
-    except (KeyError, TypeError, ValueError, OverflowError, RecursionError):
+    except (KeyError, TypeError, ValueError, OverflowError):
         return None
+
+
+# Earlier names, until their importers have changed.
+NewerFormat = NewerPointFormat

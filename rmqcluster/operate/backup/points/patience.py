@@ -10,11 +10,11 @@ PATIENCE_SECONDS = 30.0
 STUCK_MAX = 16
 
 
-class Stalled(TimeoutError):
+class CallStalled(TimeoutError):
     """A call has made no progress for too long."""
 
 
-class Progress:
+class CallProgress:
     """Lets a call say that it is still getting on."""
 
     def __init__(self) -> None:
@@ -22,9 +22,9 @@ class Progress:
         self.is_abandoned = False
 
     def step(self) -> None:
-        """Note progress. Raises Stalled if nobody waits any more, so that a call which wakes late does no more."""
+        """Note progress. Raises CallStalled if nobody waits any more, so that a call which wakes late does no more."""
         if self.is_abandoned:
-            raise Stalled
+            raise CallStalled
         self.steps += 1
 
 
@@ -35,17 +35,17 @@ class Patience:
         self._seconds = seconds
         self._stuck: set[object] = set()
 
-    def run(self, work: Callable[[Progress], T]) -> T:
-        """Return the result of `work`, or raise its error. Raises Stalled, also while many earlier calls still hang."""
+    def run(self, work: Callable[[CallProgress], T]) -> T:
+        """Return what `work` returns, or raise its error. Raises CallStalled, also while many earlier calls hang."""
         if len(self._stuck) >= STUCK_MAX:
-            raise Stalled("it still has not answered earlier requests")
-        progress = Progress()
+            raise CallStalled("it still has not answered earlier requests")
+        progress = CallProgress()
         future: Future[T] = Future()
 
         def fulfil() -> None:
             try:
                 future.set_result(work(progress))
-            except BaseException as error:
+            except Exception as error:
                 future.set_exception(error)
 
         threading.Thread(target=fulfil, name="storage", daemon=True).start()
@@ -59,4 +59,4 @@ class Patience:
             progress.is_abandoned = True
         self._stuck.add(future)
         future.add_done_callback(self._stuck.discard)
-        raise Stalled(f"it has not answered for {self._seconds:g} s")
+        raise CallStalled(f"it has not answered for {self._seconds:g} s")

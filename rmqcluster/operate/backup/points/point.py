@@ -2,13 +2,13 @@
 
 import base64
 import hashlib
-import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
 from typing import Any, TypeVar
 
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.points import Gap
 from rmqcluster.errors import CommandFailed
@@ -52,10 +52,11 @@ class PointContents:
 
     def documents(self) -> dict[str, Any]:
         """Return every document except the list of packs."""
+        rows = [queue.as_json() for queue in self.queues]
         return {
             DEFINITIONS: {"definitions": self.inventory.definitions, "queues": self.inventory.queue_rows()},
-            INDEX: [queue.saved.as_json() for queue in self.queues],
-            QUEUES: [queue.as_json() for queue in self.queues],
+            INDEX: [row["saved"] for row in rows],
+            QUEUES: rows,
             TASKS: None if self.tasks is None else [self.tasks.head(), self.tasks.stretches],
             DIRECTORY: None if self.directory is None else base64.b64encode(self.directory).decode(),
         }
@@ -140,7 +141,7 @@ class Point:
 
     def _parsed(self, name: str, parse: Callable[[Any], T]) -> T:
         try:
-            return parse(json.loads(self._reader.text(self.stored.documents[name], self._fetched)))
+            return parse(parse_json(self._reader.text(self.stored.documents[name], self._fetched)))
         except (KeyError, TypeError, ValueError) as error:
             raise CommandFailed(f"the {name} of {self} cannot be read ({printable(str(error), 200)})") from error
 

@@ -1,26 +1,26 @@
 """Lists and opens the restore points in a storage. It never writes."""
 
-import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from rmqcluster.deploy.backups.keys import KEY_FILE, Key, Undecryptable
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKey, Undecryptable
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.batches import SavedQueue, parse_index
 from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.points import manifests, objects
 from rmqcluster.operate.backup.points.manifests import PointManifest
 from rmqcluster.operate.backup.points.object_reader import ObjectReader, in_parallel
-from rmqcluster.operate.backup.points.objects import Damaged, ForeignRepository, NewerFormat
+from rmqcluster.operate.backup.points.objects import Damaged, ForeignRepository, NewerPointFormat
 from rmqcluster.operate.backup.points.point import INDEX, Point
 from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.backup.points.summary import PointSummary
 
-Finding = PointManifest | Damaged | NewerFormat | None  # None for an abandoned number
+Finding = PointManifest | Damaged | NewerPointFormat | None  # None for an abandoned number
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class PointListing:
     """The manifests of a repository at one moment."""
 
     findings: Mapping[int, Finding]  # in the order of their numbers
@@ -54,10 +54,10 @@ class Listing:
 class Repository:
     """The points in a storage. It reads each manifest only once, since those never change.
 
-    Every method raises StorageFailed, ForeignRepository or NewerFormat.
+    Every method raises StorageFailed, ForeignRepository or NewerPointFormat.
     """
 
-    def __init__(self, storage: ReadableStorage, key: Key) -> None:
+    def __init__(self, storage: ReadableStorage, key: BackupKey) -> None:
         self.storage = storage
         self.key = key
         self.reader = ObjectReader(storage, key)
@@ -70,14 +70,14 @@ class Repository:
         """Return the sizes of our objects in a folder."""
         return {name: size for name, size in self.storage.list(folder).items() if objects.is_ours(name)}
 
-    def listing(self) -> Listing:
+    def listing(self) -> PointListing:
         """Read the manifests. One that is damaged hides no other."""
         label = objects.parse_label(self.storage.get(objects.LABEL) or b"")
         if label is not None and label[0] > objects.FORMAT:
-            raise NewerFormat(f"the repository in {self}", label[0])
+            raise NewerPointFormat(f"the repository in {self}", label[0])
         sizes = self.sizes(objects.POINTS)
         # A damaged manifest is read again each time, because somebody may have repaired it.
-        known = {
+        known: dict[tuple[str, int], Finding] = {
             entry: found
             for entry in sizes.items()
             if entry in self._known and not isinstance(found := self._known[entry], Damaged)
@@ -95,7 +95,7 @@ class Repository:
                 f"the points in {self} were written with another key. Use the {KEY_FILE} of the cluster that wrote "
                 "them, or choose another destination"
             )
-        return Listing(findings, sizes, is_labelled)
+        return PointListing(findings, sizes, is_labelled)
 
     def newest(self) -> PointSummary | None:
         """Return the newest point that can be read, or None if there is none."""
@@ -112,7 +112,7 @@ class Repository:
         point.check_documents()
         return point
 
-    def queue_history(self, wanted: Callable[[QueueName], bool], listing: Listing) -> dict[int, list[SavedQueue]]:
+    def queue_history(self, wanted: Callable[[QueueName], bool], listing: PointListing) -> dict[int, list[SavedQueue]]:
         """Return what each point has of the `wanted` queues.
 
         A point whose index is damaged is left out.
@@ -122,7 +122,7 @@ class Repository:
         by_content: dict[str, list[SavedQueue]] = {}
         for document in documents.values():
             if document.sha256 not in by_content and all(stored in fetched for stored in document.objects):
-                rows = json.loads(self.reader.text(document, fetched))
+                rows = parse_json(self.reader.text(document, fetched))
                 chosen = (row for row in rows if wanted((row["vhost"], row["name"])))
                 by_content[document.sha256] = list(parse_index(chosen))
         return {
@@ -142,5 +142,9 @@ class Repository:
             return True, Damaged(self, name, "is damaged, or was written with another key")
         except ValueError as problem:
             return True, Damaged(self, name, str(problem))
-        except (Damaged, NewerFormat) as error:
+        except (Damaged, NewerPointFormat) as error:
             return True, error
+
+
+# Earlier names, until their importers have changed.
+Listing = PointListing

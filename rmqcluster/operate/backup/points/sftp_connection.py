@@ -7,18 +7,7 @@ import socket
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
 
-from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
-from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
-from cryptography.hazmat.primitives.serialization import (
-    Encoding,
-    NoEncryption,
-    PrivateFormat,
-    load_pem_private_key,
-    load_ssh_private_key,
-)
 from paramiko import (
     AuthenticationException,
     ECDSAKey,
@@ -31,14 +20,14 @@ from paramiko import (
 )
 from paramiko.ssh_exception import IncompatiblePeer
 
-from rmqcluster.base.config import files
 from rmqcluster.deploy.backups.destination import SSH_HOST_KEY, SSH_KEY_FILE, TO, SftpDestination
-from rmqcluster.errors import ConfigurationError
-from rmqcluster.operate.backup.points.patience import Progress
+from rmqcluster.deploy.pki.ssh_keys import read_ssh_key
+from rmqcluster.operate.backup.points.patience import CallProgress
 from rmqcluster.operate.backup.points.storage import StorageFailed
 
 CHANNELS_MAX = 8  # OpenSSH allows 10 by default.
 KEEPALIVE_SECONDS = 30
+_KEY_TYPES: dict[str, type[PKey]] = {"ed25519": Ed25519Key, "ecdsa": ECDSAKey, "rsa": RSAKey}
 _SIGNATURES = {"ssh-rsa": ("rsa-sha2-512", "rsa-sha2-256")}
 # paramiko would print a traceback for each error that it also raises.
 _LOG = logging.getLogger(f"{__name__}.paramiko")
@@ -50,12 +39,13 @@ class SftpConnection:
     def __init__(self, destination: SftpDestination, patience_seconds: float) -> None:
         self._destination = destination
         self._patience_seconds = patience_seconds
-        self._key = read_private_key(destination.key_file)
+        kind, text = read_ssh_key(destination.key_file, SSH_KEY_FILE)
+        self._key = _KEY_TYPES[kind].from_private_key(io.StringIO(text))
         self._opening = threading.Lock()
         self._session: _Session | None = None
 
     @contextmanager
-    def channel(self, progress: Progress) -> Iterator[SFTPClient]:
+    def channel(self, progress: CallProgress) -> Iterator[SFTPClient]:
         """Lend a channel. Raises StorageFailed, and paramiko's errors, after which the caller must `close`."""
         with self._opening:
             progress.step()
@@ -118,7 +108,7 @@ class SftpConnection:
 class _Client(SFTPClient):
     """Counts each answer as progress, so that a long listing or a slow transfer is not taken for a hang."""
 
-    progress = Progress()
+    progress = CallProgress()
 
     def _read_packet(self) -> tuple[int, bytes]:
         packet: tuple[int, bytes] = super()._read_packet()  # type: ignore[misc]
@@ -134,7 +124,7 @@ class _Session:
         self.idle: queue.SimpleQueue[_Client] = queue.SimpleQueue()
         self._tickets = list(range(CHANNELS_MAX))  # one for each channel that may still be opened
 
-    def take(self, progress: Progress) -> _Client:
+    def take(self, progress: CallProgress) -> _Client:
         with suppress(queue.Empty):
             return self.idle.get_nowait()
         with suppress(IndexError):
@@ -151,24 +141,3 @@ class _Session:
             with suppress(queue.Empty):
                 return self.idle.get(timeout=1)
         raise EOFError
-
-
-def read_private_key(path: Path) -> PKey:
-    """Read a key of ssh. Raises ConfigurationError, which never shows the file's content.
-
-    paramiko's own parser fails on some valid keys of ECDSA and RSA.
-    """
-    text = files.read_text(path).strip() + "\n"
-    try:
-        key = (load_ssh_private_key if "BEGIN OPENSSH" in text else load_pem_private_key)(text.encode(), None)
-        if isinstance(key, RSAPrivateKey):
-            return RSAKey(key=key)
-        if isinstance(key, EllipticCurvePrivateKey):
-            return ECDSAKey(vals=(key, key.public_key()))
-        rewritten = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
-        return Ed25519Key.from_private_key(io.StringIO(rewritten.decode()))
-    except TypeError:
-        problem = "has a passphrase, which a service cannot type. Give it a key without one"
-    except (ValueError, UnsupportedAlgorithm, SSHException):
-        problem = "is not a private key of ssh. Make one with ssh-keygen"
-    raise ConfigurationError(f"{SSH_KEY_FILE}: {path} {problem}")

@@ -16,7 +16,7 @@ from paramiko.sftp import CMD_EXTENDED
 
 from rmqcluster.base.text import printable
 from rmqcluster.deploy.backups.destination import SftpDestination
-from rmqcluster.operate.backup.points.patience import PATIENCE_SECONDS, Patience, Progress
+from rmqcluster.operate.backup.points.patience import PATIENCE_SECONDS, CallProgress, Patience
 from rmqcluster.operate.backup.points.sftp_connection import SftpConnection
 from rmqcluster.operate.backup.points.storage import (
     UNFINISHED,
@@ -42,7 +42,7 @@ class SftpStorage:
         return str(self._destination)
 
     def get(self, name: str) -> bytes | None:
-        def read(client: SFTPClient, _: Progress) -> bytes | None:
+        def read(client: SFTPClient, _: CallProgress) -> bytes | None:
             try:
                 file = client.open(self._path(name), "rb")
             except FileNotFoundError:
@@ -59,7 +59,7 @@ class SftpStorage:
         return self._run(f"read {name} from", read)
 
     def list(self, folder: str) -> dict[str, int]:
-        def sizes(client: SFTPClient, _: Progress) -> dict[str, int]:
+        def sizes(client: SFTPClient, _: CallProgress) -> dict[str, int]:
             try:
                 entries = client.listdir_attr(self._path(folder))
             except FileNotFoundError:
@@ -77,7 +77,7 @@ class SftpStorage:
         return self._write(name, data, replaces=False)
 
     def delete(self, name: str) -> None:
-        def remove(client: SFTPClient, _: Progress) -> None:
+        def remove(client: SFTPClient, _: CallProgress) -> None:
             with suppress(FileNotFoundError):
                 client.remove(self._path(name))
 
@@ -98,7 +98,7 @@ class SftpStorage:
         return posixpath.join(self._destination.path, name)
 
     def _write(self, name: str, data: bytes, *, replaces: bool) -> bool:
-        def write(client: SFTPClient, progress: Progress) -> bool:
+        def write(client: SFTPClient, progress: CallProgress) -> bool:
             path, temporary = self._path(name), self._path(temporary_name(name))
             try:
                 _upload(client, temporary, data, progress)
@@ -120,8 +120,8 @@ class SftpStorage:
 
         return self._run(f"write {name} to", write)
 
-    def _run(self, action: str, work: Callable[[SFTPClient, Progress], T]) -> T:
-        def on_channel(progress: Progress) -> T:
+    def _run(self, action: str, work: Callable[[SFTPClient, CallProgress], T]) -> T:
+        def on_channel(progress: CallProgress) -> T:
             with self._connection.channel(progress) as client:
                 return work(client, progress)
 
@@ -139,7 +139,7 @@ def _is_plain_failure(error: OSError) -> bool:
     return type(error) is OSError and error.errno is None and str(error) != "Socket is closed"
 
 
-def _upload(client: SFTPClient, path: str, data: bytes, progress: Progress) -> None:
+def _upload(client: SFTPClient, path: str, data: bytes, progress: CallProgress) -> None:
     try:
         file = client.open(path, "wb", 0)
     except FileNotFoundError:

@@ -3,17 +3,17 @@
 A manifest always goes before its packs, so a kill leaves only packs that the next run removes.
 """
 
-import json
 import sys
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.operate.backup.points import expiry, manifests, objects
 from rmqcluster.operate.backup.points.manifests import PointManifest
 from rmqcluster.operate.backup.points.object_reader import in_parallel
-from rmqcluster.operate.backup.points.objects import NewerFormat, number_of, point_name
+from rmqcluster.operate.backup.points.objects import NewerPointFormat, number_of, point_name
 from rmqcluster.operate.backup.points.point import PACK_LIST
-from rmqcluster.operate.backup.points.repository import Listing, Repository
+from rmqcluster.operate.backup.points.repository import PointListing, Repository
 from rmqcluster.operate.backup.points.storage import Storage, StorageFull
 
 # An abandoned manifest stays for this many numbers, in case a request that has timed out still arrives.
@@ -21,23 +21,23 @@ ABANDONED_KEPT = 20
 _READ_TOGETHER = 32
 
 
-class Upkeep:
-    """Every method raises StorageFailed, ForeignRepository or NewerFormat."""
+class RepositoryUpkeep:
+    """Every method raises StorageFailed, ForeignRepository or NewerPointFormat."""
 
     def __init__(self, repository: Repository, storage: Storage) -> None:
         self._repository = repository
         self._storage = storage
         self._pack_lists: dict[str, tuple[str, ...]] = {}  # the names in each list of packs, by its hash
 
-    def look(self) -> tuple[Listing, dict[str, int]]:
+    def look(self) -> tuple[PointListing, dict[str, int]]:
         """Return the manifests, and the sizes of all objects."""
         listing = self._repository.listing()
         for problem in listing.problems.values():
-            if isinstance(problem, NewerFormat):
+            if isinstance(problem, NewerPointFormat):
                 raise problem
         return listing, {**listing.sizes, **self._repository.sizes(objects.PACKS)}
 
-    def abandon_unfinished(self) -> tuple[Listing, dict[str, int]]:
+    def abandon_unfinished(self) -> tuple[PointListing, dict[str, int]]:
         """Remove the packs of a point that was never completed, and return what `look` finds afterwards.
 
         Its writer may still be alive. So its number is taken first, and its packs go only if that has succeeded.
@@ -60,7 +60,7 @@ class Upkeep:
                     self._storage.put_if_absent(point_name(number), abandoned)
         return self.look()
 
-    def needs(self, listing: Listing, sizes: Mapping[str, int]) -> dict[int, Collection[str]]:
+    def needs(self, listing: PointListing, sizes: Mapping[str, int]) -> dict[int, Collection[str]]:
         """Return the names of each point's objects. One that cannot tell may need any pack up to its own number."""
         self._read_pack_lists(listing.manifests)
         needs: dict[int, Collection[str]] = {}
@@ -73,7 +73,7 @@ class Upkeep:
                 needs[number] = (point_name(number), *packs)
         return needs
 
-    def remove(self, numbers: Collection[int], listing: Listing, sizes: Mapping[str, int]) -> None:
+    def remove(self, numbers: Collection[int], listing: PointListing, sizes: Mapping[str, int]) -> None:
         """Delete these points, and every pack that no other needs. Packs of a point that is under way stay."""
         highest = listing.highest_number
         stale = [n for n, found in listing.findings.items() if found is None and n < highest - ABANDONED_KEPT]
@@ -84,7 +84,9 @@ class Upkeep:
         packs = sizes.keys() - listing.sizes.keys()
         self._delete([name for name in packs - needed if number_of(name) <= highest])
 
-    def crowded_out(self, listing: Listing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]) -> set[int]:
+    def crowded_out(
+        self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]
+    ) -> set[int]:
         """Return the points that have to go besides those in `gone`, so that the others fit into `limit_bytes`."""
         if not listing.points:
             return set()
@@ -103,7 +105,7 @@ class Upkeep:
             fetched = reader.fetch_intact(stored for document in group for stored in document.objects)
             for document in group:
                 if document.sha256 not in known and all(stored in fetched for stored in document.objects):
-                    rows = json.loads(reader.text(document, fetched))
+                    rows = parse_json(reader.text(document, fetched))
                     known[document.sha256] = tuple(sys.intern(row[0]) for row in rows)
         self._pack_lists = known
 

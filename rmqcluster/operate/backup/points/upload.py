@@ -16,12 +16,12 @@ from rmqcluster.operate.backup.points.storage import Storage, StorageFailed, Sto
 K = TypeVar("K")
 
 
-class Overtaken(CommandFailed):
+class PointOvertaken(CommandFailed):
     """Another writer has taken a point's number."""
 
 
 @dataclass(slots=True)
-class Room:
+class VolumeRoom:
     """A local volume's room for one point."""
 
     bound: Bound
@@ -37,7 +37,7 @@ class Upload:
     repository: Repository
     storage: Storage
     number: int
-    room: Room | None
+    room: VolumeRoom | None
     # These two belong to the writer, and outlast this point.
     lost: set[Stored]
     copies: dict[Stored, bytes]  # the encrypted objects of the newest documents
@@ -90,7 +90,7 @@ class Upload:
             raise
 
     def publish(self, manifest: PointManifest, packs: Sequence[Stored]) -> None:
-        """Claim the point's number with its manifest, once all that it needs is there. Raises Damaged or Overtaken."""
+        """Write the manifest, once all that it needs is there. Raises Damaged or PointOvertaken."""
         sizes = self.repository.sizes(objects.PACKS)
         if self._highest_number() >= self.number:
             raise self._overtaken()
@@ -112,8 +112,8 @@ class Upload:
     def _highest_number(self) -> int:
         return max(map(objects.number_of, self.repository.sizes(objects.POINTS)), default=0)
 
-    def _overtaken(self) -> Overtaken:
-        return Overtaken(
+    def _overtaken(self) -> PointOvertaken:
+        return PointOvertaken(
             f"point {self.number} was given up, because another process is writing to {self.storage}. "
             "If that goes on, give each cluster its own destination"
         )
@@ -132,3 +132,7 @@ class Upload:
             self.storage.put(stored.name, data)
         self.uploaded_bytes += len(data)
         return stored
+
+
+# Earlier names, until their importers have changed.
+Overtaken = PointOvertaken

@@ -7,17 +7,17 @@ removed only when the number that it was written for is taken. So a second write
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup.points import expiry, objects
 from rmqcluster.operate.backup.points.bound import Bound
 from rmqcluster.operate.backup.points.checking import ObjectCheck
 from rmqcluster.operate.backup.points.draft import Draft
 from rmqcluster.operate.backup.points.objects import Stored
 from rmqcluster.operate.backup.points.point import Point
-from rmqcluster.operate.backup.points.repository import Listing, Repository
+from rmqcluster.operate.backup.points.repository import PointListing, Repository
 from rmqcluster.operate.backup.points.storage import Storage
-from rmqcluster.operate.backup.points.upkeep import Upkeep
-from rmqcluster.operate.backup.points.upload import Room, Upload
+from rmqcluster.operate.backup.points.upkeep import RepositoryUpkeep
+from rmqcluster.operate.backup.points.upload import Upload, VolumeRoom
 
 CRAMPED_SECONDS = expiry.DAY  # how long the warning lasts, on the running clock
 
@@ -32,13 +32,13 @@ class Expired:
 class PointWriter:
     """Keep one for as long as you write, since it remembers what it has read and checked. Use it from one thread.
 
-    `limit_bytes` is for a local volume. Every method raises StorageFailed, ForeignRepository or NewerFormat.
+    `limit_bytes` is for a local volume. Every method raises StorageFailed, ForeignRepository or NewerPointFormat.
     """
 
-    def __init__(self, storage: Storage, key: Key, limit_bytes: int | None = None) -> None:
+    def __init__(self, storage: Storage, key: BackupKey, limit_bytes: int | None = None) -> None:
         self.repository = Repository(storage, key)
         self._storage = storage
-        self._upkeep = Upkeep(self.repository, storage)
+        self._upkeep = RepositoryUpkeep(self.repository, storage)
         self._check = ObjectCheck(self.repository.reader)
         self._bound = None if limit_bytes is None else Bound(storage, limit_bytes)
         self._copies: dict[Stored, bytes] = {}
@@ -53,7 +53,7 @@ class PointWriter:
         previous = self._checked_previous(listing, sizes)
         room = None
         if self._bound is not None:
-            room = Room(self._bound, self._bound.usable_bytes(sizes), sum(sizes.values()), self._shrink)
+            room = VolumeRoom(self._bound, self._bound.usable_bytes(sizes), sum(sizes.values()), self._shrink)
         number = listing.highest_number + 1
         upload = Upload(self.repository, self._storage, number, room, self._check.damaged, self._copies)
         return Draft(upload, previous, next(reversed(listing.points), None))
@@ -77,7 +77,7 @@ class PointWriter:
         if not self._storage.put_if_absent(objects.LABEL, label) and not self.repository.listing().is_labelled:
             self._storage.put(objects.LABEL, label)  # It was damaged. `listing` refuses another key's repository.
 
-    def _checked_previous(self, listing: Listing, sizes: Mapping[str, int]) -> Point | None:
+    def _checked_previous(self, listing: PointListing, sizes: Mapping[str, int]) -> Point | None:
         """Open the newest point, and check a share of its objects. Return None if its documents are lost."""
         if not listing.manifests:
             return None
@@ -111,7 +111,9 @@ class PointWriter:
         self._upkeep.remove(numbers, listing, sizes)
         return size_of(needs.keys() - numbers)
 
-    def _crowded_out(self, listing: Listing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]) -> set[int]:
+    def _crowded_out(
+        self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]
+    ) -> set[int]:
         numbers = self._upkeep.crowded_out(listing, sizes, limit_bytes, gone)
         if numbers:
             self._cramped_at = listing.points[-1].running_seconds

@@ -2,14 +2,14 @@
 
 from collections.abc import Callable
 
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup.points.storage import StorageFull
 
-KEY = Key.generate()
+KEY = BackupKey.generate()
 
 
-class Killed(BaseException):
-    """Ends a writer as a kill would: no handler of errors runs."""
+class Killed(Exception):
+    """Ends a writer as a kill would: none of its handlers expects this."""
 
 
 class MemoryStorage:

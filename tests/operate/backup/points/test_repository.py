@@ -8,11 +8,11 @@ import pytest
 
 from rmqcluster.cluster.core.points import Gap, GapKind
 from rmqcluster.deploy.backups.destination import DirectoryDestination
-from rmqcluster.deploy.backups.keys import Key, encrypt_to
+from rmqcluster.deploy.backups.keys import BackupKey, encrypt_to
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Dumped
 from rmqcluster.operate.backup.points import manifests, objects
-from rmqcluster.operate.backup.points.objects import Damaged, ForeignRepository, NewerFormat, point_name
+from rmqcluster.operate.backup.points.objects import Damaged, ForeignRepository, NewerPointFormat, point_name
 from rmqcluster.operate.backup.points.opening import open_storage
 from rmqcluster.operate.backup.points.repository import Repository
 from rmqcluster.operate.backup.points.summary import Pin
@@ -107,7 +107,7 @@ def test_a_damaged_manifest_is_named_and_hides_no_other(storage: MemoryStorage, 
         storage.objects[name] = {
             "emptied": b"",
             "swapped": storage.objects[point_name(1)],
-            "foreign": encrypt_to(Key.generate().recipient, KEY.decrypt(storage.objects[name])),
+            "foreign": encrypt_to(BackupKey.generate().recipient, KEY.decrypt(storage.objects[name])),
             "pack": storage.objects[storage.names("packs")[0]],
         }[harm]
     repository = Repository(storage, KEY)
@@ -139,7 +139,7 @@ def test_another_key_neither_reads_nor_changes_a_repository(storage: MemoryStora
     if not has_label:
         del storage.objects[objects.LABEL]
     before = dict(storage.objects)
-    writer = PointWriter(storage, Key.generate())
+    writer = PointWriter(storage, BackupKey.generate())
 
     for attempt in (writer.repository.listing, writer.begin, writer.expire):
         with pytest.raises(ForeignRepository, match="another key"):
@@ -152,7 +152,7 @@ def test_a_repository_is_claimed_before_its_first_point_is_complete() -> None:
     PointWriter(storage, KEY).begin()
 
     with pytest.raises(ForeignRepository):
-        PointWriter(storage, Key.generate()).begin()
+        PointWriter(storage, BackupKey.generate()).begin()
 
 
 @pytest.mark.parametrize("label", [b"", b"[]", b'{"rmqcluster_points_format": 1, "key": "0"}'])
@@ -167,7 +167,7 @@ def test_a_damaged_label_hides_nothing_and_is_repaired(storage: MemoryStorage, l
 def test_a_newer_repository_is_refused(storage: MemoryStorage) -> None:
     storage.objects[objects.LABEL] = b'{"rmqcluster_points_format": 2}'
 
-    with pytest.raises(NewerFormat, match=r"has format 2, and this version reads up to 1\. Update rmqcluster"):
+    with pytest.raises(NewerPointFormat, match=r"has format 2, and this version reads up to 1\. Update rmqcluster"):
         Repository(storage, KEY).listing()
 
 
@@ -177,7 +177,7 @@ def test_a_newer_point_stops_the_writer_but_earlier_ones_still_open(storage: Mem
     writer = PointWriter(storage, KEY)
 
     for attempt in (writer.begin, writer.expire, lambda: writer.repository.point(4)):
-        with pytest.raises(NewerFormat, match="points/0000000004 in memory has format 2"):
+        with pytest.raises(NewerPointFormat, match="points/0000000004 in memory has format 2"):
             attempt()
     assert storage.objects == before
     assert restored(storage, KEY) == RESTORED

@@ -17,7 +17,7 @@ from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.backup.message_choice import DiskSpace
 from rmqcluster.operate.backup.points.objects import Damaged
 from rmqcluster.operate.backup.points.opening import open_storage
-from rmqcluster.operate.backup.points.patience import STUCK_MAX, Patience, Stalled
+from rmqcluster.operate.backup.points.patience import STUCK_MAX, CallStalled, Patience
 from rmqcluster.operate.backup.points.storage import Storage, StorageFailed, StorageFull
 from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.operate.backup.points.rig import KEY
@@ -33,13 +33,13 @@ WRITE_FOREVER = """
 import os
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.deploy.backups.destination import configured_destination
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup.points import draft
 from rmqcluster.operate.backup.points.opening import open_storage
 from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.support.points import add_point
 draft.PACK_BYTES = 1  # one pack for each message
-writer = PointWriter(open_storage(configured_destination(os.environ)), Key(Secret(os.environ["KEY"])))
+writer = PointWriter(open_storage(configured_destination(os.environ)), BackupKey(Secret(os.environ["KEY"])))
 while True:
     backlog = {"orders": {int.from_bytes(os.urandom(7)): os.urandom(300_000) for _ in range(3)}}
     print(add_point(writer, backlog).number, flush=True)
@@ -375,9 +375,9 @@ def test_calls_that_hang_do_not_pile_up() -> None:
     patience, woken, started = Patience(0.001), threading.Event(), threading.Semaphore(0)
 
     for _ in range(STUCK_MAX):
-        with pytest.raises(Stalled, match="has not answered for"):
+        with pytest.raises(CallStalled, match="has not answered for"):
             patience.run(lambda _: woken.wait(PATIENCE_SECONDS))
-    with pytest.raises(Stalled, match="earlier requests"):
+    with pytest.raises(CallStalled, match="earlier requests"):
         patience.run(lambda _: started.release())
     woken.set()
 

@@ -14,7 +14,7 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.points import Gap, GapKind
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup.archive import Dumped
 from rmqcluster.operate.backup.points import documents
 from rmqcluster.operate.backup.points.objects import FORMAT, Stored
@@ -41,7 +41,7 @@ def sample_path(number: int) -> Path:
 
 def write_sample() -> None:
     documents.INLINE_BYTES = 300  # so that a small sample has every kind of object
-    key, storage = Key.generate(), MemoryStorage()
+    key, storage = BackupKey.generate(), MemoryStorage()
     writer = PointWriter(storage, key)
     first, second, third = backlogs()
     add_point(writer, first)
@@ -61,7 +61,7 @@ def write_sample() -> None:
 @pytest.mark.parametrize("number", range(1, FORMAT + 1))
 def test_a_stored_repository_opens_and_is_continued(number: int) -> None:
     sample = json.loads(sample_path(number).read_text())
-    key = Key(Secret(sample["key"].upper()))
+    key = BackupKey(Secret(sample["key"].upper()))
     storage = MemoryStorage({name: base64.b64decode(text) for name, text in sample["objects"].items()})
     writer = PointWriter(storage, key)
     listing, point = writer.repository.listing(), writer.repository.point(4)

@@ -14,7 +14,7 @@ from rmqcluster.operate.backup.points.objects import Damaged, point_name
 from rmqcluster.operate.backup.points.storage import StorageFailed, StorageFull
 from rmqcluster.operate.backup.points.summary import Pin
 from rmqcluster.operate.backup.points.upkeep import ABANDONED_KEPT
-from rmqcluster.operate.backup.points.upload import Overtaken
+from rmqcluster.operate.backup.points.upload import PointOvertaken
 from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.operate.backup.points.rig import KEY, Killed, MemoryStorage
 from tests.support.points import START, Backlog, add_point, contents_of, cut, records, records_of, restored
@@ -47,7 +47,7 @@ def with_points(*backlogs: Backlog, every_seconds: float = 60) -> tuple[MemorySt
 
 
 @pytest.mark.parametrize("error", [Killed, pytest.param(StorageFailed, marks=pytest.mark.ci)])
-def test_an_end_before_any_step_loses_no_point_and_leaves_no_waste(error: type[BaseException]) -> None:
+def test_an_end_before_any_step_loses_no_point_and_leaves_no_waste(error: type[Exception]) -> None:
     old, last, new = ({"orders": messages(first, 4)} for first in (0, 10, 20))
     start, _ = with_points(old, last, every_seconds=10 * DAY)
     start.objects["packs/0000000003-0123456789abcdef"] = b"of a killed writer"
@@ -103,7 +103,7 @@ def test_a_rival_before_any_step_damages_no_point() -> None:
 
         storage.before = interfere
         writer = PointWriter(storage, KEY)
-        with suppress(Overtaken):
+        with suppress(PointOvertaken):
             add_point(writer, ours)
         writer.expire()
 
@@ -127,7 +127,7 @@ def test_a_writer_that_wakes_after_its_number_has_expired_leaves_no_point() -> N
                 rival.expire()
 
     storage.before = sleep_through
-    with pytest.raises(Overtaken):
+    with pytest.raises(PointOvertaken):
         slow.commit(contents, 60)
     assert restored(storage, KEY) == {5: {}}
 
