@@ -1,6 +1,5 @@
 """The commands `scheduler` and `worker`, which run the services for tasks until they are stopped."""
 
-import json
 import logging
 import os
 import signal
@@ -8,7 +7,6 @@ import sys
 import time
 from collections.abc import Callable
 from dataclasses import replace
-from datetime import UTC, datetime
 from pathlib import Path
 
 import click
@@ -16,22 +14,12 @@ import click
 from rmqcluster.base.config import parse, table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.process.privileges import confine
-from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.cli.service_log import start_log
+from rmqcluster.errors import ExitCode
 from rmqcluster.tasks.application import app_env, app_modules
 
-FORMAT = "%(asctime)s.%(msecs)03dZ %(name)s %(message)s"
-TIME = "%Y-%m-%dT%H:%M:%S"
 # A second signal within this time is ignored, because a wrapper such as timeout(1) sends one signal twice.
 ECHO_SECONDS = 0.05
-
-
-class JsonFormatter(logging.Formatter):
-    """Formats a record as one line of JSON, with the field names of a supervisor's log."""
-
-    def format(self, record: logging.LogRecord) -> str:
-        when = datetime.fromtimestamp(record.created, UTC).isoformat()
-        text = super().format(record)
-        return json.dumps({"time": when, "kind": record.name, "text": text, "level": record.levelname.lower()})
 
 
 @click.command()
@@ -145,14 +133,8 @@ def _prepare(reader: Reader) -> None:
 
     Raises ConfigurationError first if `reader` has found problems in the settings.
     """
-    style = reader.value(table.LOG)
-    if reader.problems:
-        raise ConfigurationError("\n".join(reader.problems))
+    start_log(reader)
     confine()
-    handler = logging.StreamHandler(sys.stdout)
-    handler.setFormatter(JsonFormatter() if style == "json" else logging.Formatter(FORMAT, TIME))
-    logging.basicConfig(level=logging.INFO, handlers=[handler])
-    logging.getLogger("pika").setLevel(logging.CRITICAL)
 
 
 def _on_signals(stop: Callable[[], object]) -> None:

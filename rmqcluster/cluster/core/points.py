@@ -23,13 +23,14 @@ class GapKind(StrEnum):
     CONVERSION = auto()  # queues that are being converted
     DEFINITIONS = auto()  # rows to which other definitions refer
     TASKS = auto()  # the task database
+    TASKS_OFF = auto()  # the same, because the service is not given its address
     OTHER_TABLES = auto()  # tables in that database that are not rmqcluster's
     DIRECTORY = auto()  # the cluster's directory
     SETUP = auto()  # the files of a cluster that was set up by hand, and so has no such directory
 
 
 # These follow from how the cluster is set up. A point that has no others is as complete as a point can be.
-LASTING_GAPS = frozenset({GapKind.CLASSIC, GapKind.SERIES, GapKind.OTHER_TABLES, GapKind.SETUP})
+LASTING_GAPS = frozenset({GapKind.CLASSIC, GapKind.SERIES, GapKind.TASKS_OFF, GapKind.OTHER_TABLES, GapKind.SETUP})
 
 
 class ObstacleKind(StrEnum):

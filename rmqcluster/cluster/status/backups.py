@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import CONVERT, STATUS, UP, Advice, Command
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core.points import RENEW_SECONDS, Gap, GapKind, ObstacleKind, PointsRecord
+from rmqcluster.cluster.core.points import RENEW_SECONDS, Gap, GapKind, Obstacle, ObstacleKind, PointsRecord
 from rmqcluster.cluster.core.risks import DAY_SECONDS, WEEK_DAYS, BackupFacts, Risk, RiskKind
 from rmqcluster.cluster.status.format import duration
 from rmqcluster.cluster.status.model import BackupStatus, PointGap, PointStatus
@@ -84,11 +84,18 @@ def gap_words(gap: Gap) -> str:
         GapKind.CONVERSION: "the queues that are being converted",
         GapKind.DEFINITIONS: "some definitions",
         GapKind.TASKS: "the task database",
+        GapKind.TASKS_OFF: "the task database, which is switched off or not configured",
         GapKind.OTHER_TABLES: "the task database's other tables",
         GapKind.SETUP: "the hosts' settings and certificates",
         GapKind.DIRECTORY: "the cluster's directory",
     }
     return subjects.get(gap.kind, gap.kind) + (f" ({gap.detail})" if gap.detail else "")
+
+
+def obstacle_words(obstacle: Obstacle) -> str:
+    """Say why no point is made."""
+    cause, _ = _OBSTACLES.get(obstacle.kind, _OTHER_OBSTACLE)
+    return cause + (f" ({obstacle.detail})" if obstacle.detail else "")
 
 
 def described(picture: Picture) -> BackupStatus | None:
@@ -196,8 +203,7 @@ def _cause(reading: _Reading, record: PointsRecord) -> tuple[str, str]:
     if record.obstacle is None:
         remedy = Advice("wait for a large backlog to be saved, or use a faster destination. See: ", _LOG)
         return "the next one is still being made", remedy
-    cause, advice = _OBSTACLES.get(record.obstacle.kind, _OTHER_OBSTACLE)
-    return cause + (f" ({record.obstacle.detail})" if record.obstacle.detail else ""), advice
+    return obstacle_words(record.obstacle), _OBSTACLES.get(record.obstacle.kind, _OTHER_OBSTACLE)[1]
 
 
 def _incomplete(reading: _Reading, record: PointsRecord) -> Risk | None:

@@ -1,0 +1,55 @@
+"""Reads the definitions for a point. They are exported only if their checksum in the broker has changed."""
+
+from dataclasses import dataclass, replace
+
+from rmqcluster.broker.definitions.export import without_conversion
+from rmqcluster.broker.erlang import compiled_if_wide, function, json_call
+from rmqcluster.cluster.core.points import POINTS_PARAMETER
+from rmqcluster.cluster.core.queues.helpers import JOURNAL
+from rmqcluster.errors import BrokerUnavailable
+from rmqcluster.operate.backup.brokers import read_through
+from rmqcluster.operate.backup.connection import Brokers
+from rmqcluster.operate.backup.contents import Inventory, QueueName, parse_contents
+from rmqcluster.operate.backup.references import Reference, dangling
+from rmqcluster.operate.session import Session
+
+CHECKSUM = compiled_if_wide(json_call(function("backup_service/definitions_checksum"), POINTS_PARAMETER))
+
+
+@dataclass(frozen=True, slots=True)
+class Exported:
+    """One reading of the definitions."""
+
+    inventory: Inventory  # without a conversion's journal and helper queues
+    is_converting: bool = False
+    lacking: frozenset[Reference] = frozenset()  # what its rows refer to, but do not define
+
+    @property
+    def queues(self) -> set[QueueName]:
+        return {(row["vhost"], row["name"]) for row in self.inventory.rows("queues")}
+
+
+class DefinitionsCache:
+    def __init__(self) -> None:
+        self._last: tuple[object, Exported] | None = None  # with the connection and the checksum that it is valid for
+
+    def read(self, session: Session, brokers: Brokers) -> Exported:
+        """Return the present definitions. Raises RmqclusterError."""
+        # The checksum comes first, so that a change during the export shows at the next call.
+        state = (brokers, brokers.node, brokers.evaluate(CHECKSUM))
+        if self._last is None or self._last[0] != state or not self._last[1].inventory.is_exact:
+            exported = _export(session, brokers)
+            if exported.lacking:  # An export is no snapshot, so that may just have been created or deleted.
+                again = _export(session, brokers)
+                exported = replace(again, lacking=again.lacking & exported.lacking)
+            self._last = (state, exported)
+        return self._last[1]
+
+
+def _export(session: Session, brokers: Brokers) -> Exported:
+    try:
+        whole = parse_contents(read_through(session, brokers.evaluate))
+    except (KeyError, TypeError, ValueError) as error:
+        raise BrokerUnavailable(f"the brokers reported their definitions in an unknown form: {error}") from error
+    inventory = replace(whole, definitions=without_conversion(whole.definitions))
+    return Exported(inventory, bool(whole.parameter(JOURNAL)), frozenset(dangling(inventory)))
