@@ -105,6 +105,6 @@ JOBS = {
         "worker": Listing("tasks.services"),
     },
 }
-# `--help` omits these. They are what a rollout runs in a member.
-HIDDEN = {"validate": "validate", "survey": "watch.survey"}
+# `--help` omits these. Only a rollout runs them.
+HIDDEN = {"validate": "validate", "survey": "watch.survey", "backup-service": "maintain.backup_service"}
 MODULES = {name: job.module for section in JOBS.values() for name, job in section.items()} | HIDDEN
