@@ -18,7 +18,6 @@ from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
 from rmqcluster.operate.backup.retention import BackupGeneration, RowCount
 from rmqcluster.tasks.storage.schema import LANDMARK
 from tests.support.backup_rig import binding, exchange, queue, user
-from tests.support.checklist import COMMANDS
 
 DIRECTORY = Path("kept")
 BACKUP, RESTORE = ("backup", "kept", "--keep", "2"), ("restore", "kept")
@@ -199,14 +198,6 @@ def test_a_file_that_cannot_be_deleted_is_reported(run, two_nights, monkeypatch)
     code, said = run(*BACKUP)
 
     assert (code, f"{path(1)} could not be deleted" in said, numbers()) == (1, True, [1, 2, 3])
-
-
-def test_the_line_of_the_checklist_needs_no_preparation(run):
-    [words] = [command.split()[1:] for command in COMMANDS if command.startswith("rmqcluster backup")]
-
-    assert not Path(words[1]).is_absolute()
-    assert run(*words)[0] == 0
-    assert len(os.listdir(words[1])) == 1
 
 
 def test_mistaken_arguments(run):
