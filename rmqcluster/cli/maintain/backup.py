@@ -134,7 +134,8 @@ def run_backup(
     with ended_in_order(), waiting_for("the backup", warn) as say:
         # Only a terminal gets the progress, since cron mails whatever is on standard error.
         progress = say if is_terminal(sys.stderr) else lambda _: None
-        options = replace(options, messages=MessageOptions(messages, progress) if messages else None)
+        if messages:
+            options = replace(options, messages=MessageOptions(messages, progress, options.key is not None))
         result = taking.take(site, file, options) if keep is None else taking.take_generation(site, file, keep, options)
     file = result.pruned.new.path if result.pruned else file
     echo_json(reports.taken_json(file, result)) if as_json else click.echo(reports.taken_text(file, result))

@@ -35,6 +35,7 @@ class MessageOptions:
 
     choice: QueueChoice
     say: Say
+    is_encrypted: bool = False  # Then no message may reach the disk as it is.
 
 
 def reserved_bytes(free_bytes: int, disks: Sequence[DiskSpace]) -> int:
@@ -82,6 +83,7 @@ class MessageSource:
     def __init__(self, site: BackupSite, contents: Inventory, options: MessageOptions, directory: Path) -> None:
         self._site = site
         self._say = options.say
+        self._is_encrypted = options.is_encrypted
         self._directory = directory
         self._survey = site.survey(contents.version)
         self._choice = options.choice
@@ -100,7 +102,7 @@ class MessageSource:
 
     def save(self, sink: Sink) -> list[SavedQueue]:
         """Pass the batches to `sink`, and return the backup's index."""
-        with closing(Spool(self._directory, self._spool_file_bytes)) as spool:
+        with closing(Spool(self._directory, self._spool_file_bytes, is_encrypted=self._is_encrypted)) as spool:
             queues = self._indexed(self._cut(spool))
             spool.expect(blob for queue in queues for blob in queue.blobs)
             sizes = [0] * len(queues)

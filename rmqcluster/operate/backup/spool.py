@@ -3,14 +3,44 @@
 Only the end of a cut shows which of the messages that it has read belong to it, so they cannot go there at once.
 """
 
+import io
 import tempfile
 from collections import Counter
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import IO
+from zipfile import ZipFile
 
+from rmqcluster.deploy.backups.keys import Key
 from rmqcluster.operate.backup.blob import Blob
+from rmqcluster.operate.backup.envelope import PieceReader, PieceWriter
+
+
+class _EncryptedFile:
+    """A file that is first written and then read, and of which the disk gets only ciphertext."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self._key = Key.generate()
+        self._envelope = ZipFile(file, "w")
+        self._writer = PieceWriter(self._envelope, self._key, "")
+        self._reader: io.BufferedReader | None = None
+
+    def write(self, data: memoryview) -> None:
+        self._writer.write(data)
+
+    def finish(self) -> io.BufferedReader:
+        """End the writing, and return the content."""
+        if self._reader is None:
+            self._writer.finish()
+            self._reader = io.BufferedReader(PieceReader(self._envelope, self._key))
+        return self._reader
+
+    def close(self) -> None:
+        self._reader = None  # It holds a piece.
+        with closing(self._file):
+            self._envelope.close()
 
 
 class Spool:
@@ -20,10 +50,11 @@ class Spool:
     the backup together need only one file's size more than the backup. Close it after use.
     """
 
-    def __init__(self, directory: Path, file_bytes: int) -> None:
+    def __init__(self, directory: Path, file_bytes: int, *, is_encrypted: bool = False) -> None:
         self._directory = directory
         self._file_bytes = file_bytes
-        self._files: list[IO[bytes]] = []
+        self._is_encrypted = is_encrypted
+        self._files: list[IO[bytes] | _EncryptedFile] = []
         self._size = 0
         self._unread: Counter[int] = Counter()  # how many expected blobs each file has
 
@@ -31,10 +62,16 @@ class Spool:
         rest = memoryview(data)
         for number, _, size in self._pieces(Blob(self._size, len(data))):
             if number == len(self._files):
-                self._files.append(tempfile.TemporaryFile(dir=self._directory))  # noqa: SIM115 - see `close`
+                self._add_file()
             self._files[number].write(rest[:size])
             rest = rest[size:]
         self._size += len(data)
+
+    def _add_file(self) -> None:
+        if self._files and isinstance(last := self._files[-1], _EncryptedFile):
+            last.finish()  # Its last piece would otherwise wait in memory.
+        file = tempfile.TemporaryFile(dir=self._directory)  # noqa: SIM115 - see `close`
+        self._files.append(_EncryptedFile(file) if self._is_encrypted else file)
 
     def expect(self, blobs: Iterable[Blob]) -> None:
         """Say which blobs will be read, each once. Nothing more may be written."""
@@ -46,8 +83,10 @@ class Spool:
     def read(self, blob: Blob) -> bytes:
         pieces = []
         for number, start, size in self._pieces(blob):
-            self._files[number].seek(start)
-            pieces.append(self._files[number].read(size))
+            file = self._files[number]
+            content = file.finish() if isinstance(file, _EncryptedFile) else file
+            content.seek(start)
+            pieces.append(content.read(size))
             self._unread[number] -= 1
             if not self._unread[number]:
                 self._files[number].close()

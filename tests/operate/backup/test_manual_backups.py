@@ -2,10 +2,13 @@
 
 import errno
 import io
+import itertools
 import json
 import os
 import random
 import sys
+import tempfile
+from contextlib import closing
 from pathlib import Path
 from zipfile import ZipFile
 
@@ -15,7 +18,9 @@ from rmqcluster.cli.deployment import ClusterDeployment
 from rmqcluster.deploy.backups.keys import KEY_FILE, ensure_keys
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
 from rmqcluster.operate.backup import archive, envelope
+from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER
+from rmqcluster.operate.backup.spool import Spool
 from tests.support.backup_rig import queue
 from tests.support.purged_shop import Shop, numbered
 
@@ -197,3 +202,19 @@ def test_an_altered_envelope_is_refused_although_its_checksum_is_right(
     code, said = run("restore", "b.zip")
 
     assert (code, "cannot be read" in said, broker.imports) == (1, True, [])
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_the_spool_of_an_encrypted_backup_has_no_plaintext_either(tmp_path, monkeypatch, is_encrypted):
+    monkeypatch.setattr(envelope, "PIECE_BYTES", 300)
+    paths = (tmp_path / str(number) for number in itertools.count())
+    monkeypatch.setattr(tempfile, "TemporaryFile", lambda **_: next(paths).open("w+b"))
+    data = b"".join(numbered("order", 400))
+    blobs = [Blob(start, len(data[start : start + 700])) for start in range(0, len(data), 700)]
+
+    with closing(Spool(tmp_path, 1000, is_encrypted=is_encrypted)) as spool:
+        spool.write(data)
+        spool.expect(blobs[1:])
+        assert b"".join(map(spool.read, blobs[1:])) == data[700:]
+
+    assert {b"order" in path.read_bytes() for path in tmp_path.iterdir()} == {not is_encrypted}
