@@ -39,6 +39,9 @@ def test_it_runs_without_the_task_services(terminal: Terminal) -> None:
 
     assert set(services) == {f"fog_{name}" for name in (*BROKERS, "rabbitmq-proxy", "redis")}
     wait_until(lambda: _is_measured(terminal), WHOLE_SECONDS, "every kind of warning is checked")
+    wait_until(
+        lambda: '"number"' in terminal.type("rmqcluster backup list --json || true"), WHOLE_SECONDS, "a point is made"
+    )
 
 
 def _is_measured(terminal: Terminal) -> bool:
@@ -53,7 +56,7 @@ def test_a_line_works_as_typed(terminal: Terminal, command: str) -> None:
     replacements = {
         "NAME:5671": f"{terminal.host.address}:5671 -servername NAME -CAfile ../public/root.pem",
         "NAME": PUBLIC_NAME,
-        "FILE": "backups/*.zip",
+        "FILE": "backup.key",
         "--seconds 300": "--seconds 3",
     }
     line = command
