@@ -1,5 +1,6 @@
 """What `backup` and `restore` share: some options, the keys, and the means of reaching the cluster."""
 
+import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -8,8 +9,11 @@ from typing import Any
 import click
 
 from rmqcluster.base.commands import UP
+from rmqcluster.base.config.sources import Reader
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.terminal import waiting_for, warn
+from rmqcluster.deploy.backups.cluster_files import ENV
+from rmqcluster.deploy.backups.destination import Destination, parse_destination
 from rmqcluster.deploy.backups.keys import KEY_FILE, Keys, read_keys
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup import point_list
@@ -33,22 +37,41 @@ KEY = click.option(
 )
 
 
+FROM = click.option(
+    "--from",
+    "address",
+    metavar="ADDRESS",
+    help="Use the restore points in s3://BUCKET/PREFIX, sftp://USER@HOST/PATH or a directory. The login comes from "
+    "the variables BACKUP_S3_* or BACKUP_SSH_*.",
+)
+
+
+def destination_at(address: str) -> Destination:
+    """Return the destination that `--from` names. Its login is in the environment, or else in `.env`."""
+    variables = Reader(os.environ, Path(ENV), lenient=True).values
+    return parse_destination(address if "://" in address else str(Path(address).absolute()), variables, "--from")
+
+
 def keys_of(deployment: AnyDeployment, key_file: Path | None) -> Keys | None:
     """Return the keys that `--key` names, or else the cluster's, if it has any. Raises ConfigurationError."""
     return deployment.backup_keys() if key_file is None else read_keys(key_file)
 
 
 @contextmanager
-def points_of(deployment: AnyDeployment, keys: Keys | None) -> Iterator[PointList]:
-    """List the cluster's restore points, warn of what cannot be read, and keep their storages open for the block."""
+def points_of(deployment: AnyDeployment, keys: Keys | None, address: str | None = None) -> Iterator[PointList]:
+    """List the cluster's restore points, or those at `address`, and keep their storages open for the block.
+
+    It warns of what cannot be read.
+    """
     if keys is None:
         raise OperationRefused(
             f"no key of restore points is here. If the cluster makes them, work in its directory, or give its "
             f"{KEY_FILE} with --key. To have it make them, set BACKUP=1 in .env, and type:  {UP}"
         )
     with ExitStack() as stack:
-        destination = deployment.backup_destination()
-        storages = [*([open_storage(destination)] if destination else []), *deployment.point_storages()]
+        destination = deployment.backup_destination() if address is None else destination_at(address)
+        local = deployment.point_storages() if address is None else []
+        storages = [*([open_storage(destination)] if destination else []), *local]
         for storage in storages:
             stack.callback(storage.close)
         with waiting_for("the list of restore points", warn):

@@ -1,33 +1,34 @@
 """The command `restore`, which brings a backup file or a restore point back into the running cluster."""
 
-import re
-from contextlib import ExitStack
 from dataclasses import replace
-from datetime import UTC, datetime
 from pathlib import Path
 
 import click
 
 from rmqcluster.base.commands import Command
-from rmqcluster.base.moments import parse_moment
 from rmqcluster.cli.deployment import AnyDeployment
-from rmqcluster.cli.maintain.backup_site import KEY, QUEUES, VHOST, keys_of, points_of, site_of
+from rmqcluster.cli.maintain import restore_progress
+from rmqcluster.cli.maintain.backup_site import FROM, KEY, QUEUES, VHOST, site_of
+from rmqcluster.cli.maintain.rehearsal import run_rehearsal
+from rmqcluster.cli.maintain.wanted_backup import WantedBackup
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, waiting_for, warn
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
-from rmqcluster.operate.backup import message_reports, point_choice, reports, restore_mark, restoring, sources
+from rmqcluster.operate.backup import message_reports, reports, restore_mark, restoring, sources
 from rmqcluster.operate.backup.backup import Backup
 from rmqcluster.operate.backup.choosing import REFUSED
 from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
-from rmqcluster.operate.backup.point_choice import WantedTime
 from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS, RestorePlan
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.sources import RestoreSource
 
-_WITH_SECONDS = re.compile(r"\d:\d\d:\d\d")
+OTHER_SECRETS = (
+    "note: this cluster keeps its own passwords and CA, which applications will need. To get the saved ones back, "
+    "restore on blank hosts, from an empty directory"
+)
 
 
 @click.command()
@@ -50,6 +51,9 @@ _WITH_SECONDS = re.compile(r"\d:\d\d:\d\d")
 @click.option("--add", is_flag=True, help="Restore messages also to queues that have some, behind those.")
 @click.option("--start-over", is_flag=True, help="Restore all messages, instead of continuing an interrupted restore.")
 @click.option("--abandon", is_flag=True, help="Give up an unfinished restore, so that restore points are made again.")
+@FROM
+@click.option("--hosts", metavar="HOSTS", help="Restore a lost cluster over ssh on these hosts, as in `init --hosts`.")
+@click.option("--rehearse", is_flag=True, help="Restore into a throw-away broker instead, and compare what arrives.")
 @KEY
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
@@ -70,38 +74,62 @@ def restore(
     start_over: bool = False,
     abandon: bool = False,
     key_file: Path | None = None,
+    address: str | None = None,
+    hosts: str | None = None,
+    rehearse: bool = False,
 ) -> int:
     """Restore a restore point, or the backup FILE, into the running cluster. It asks before it overwrites anything.
 
     Without FILE it takes the newest point, and from a directory that `backup --keep` wrote the newest file. With
     --queue or --vhost, only messages are restored, from before their last purge or deletion. A time without a zone is
-    in yours. A restore may be interrupted and run again.
+    in yours. In an empty directory, it first deploys the saved cluster on blank hosts. A restore may be interrupted and
+    run again.
     """
     options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over)
+    wanted = WantedBackup(file, at, address, key_file)
+    run = RunOptions(plan, yes, as_json)
     if abandon:
-        if file is not None or at is not None or only is not None or options != RestoreOptions():
+        if wanted != WantedBackup() or only is not None or options != RestoreOptions() or rehearse:
             raise click.UsageError("--abandon restores nothing, so it takes no backup and no choice")
-        return _abandon(site_of(deployment), RunOptions(plan, yes, as_json))
+        return _abandon(site_of(deployment), run)
     if into is not None and len(set(queues)) != 1:
         raise click.UsageError("--into needs exactly one --queue")
     if only in (DEFINITIONS, TASKS) and options != RestoreOptions():
         raise click.UsageError(f"--only {only} restores no messages, so it takes none of their options")
+    if rehearse and (plan or only or hosts or options != RestoreOptions(options.choice)):
+        raise click.UsageError("--rehearse changes no cluster, so it takes only options that choose a backup or queues")
     only = only if options.choice.is_everything else MESSAGES
-    if file is not None and at is not None:
-        raise click.UsageError("--at chooses a restore point, so it takes no FILE")
-    wanted = None if at is None else WantedTime(parse_moment(at, datetime.now(UTC)), bool(_WITH_SECONDS.search(at)))
-    site = site_of(deployment)
-    keys = keys_of(deployment, key_file)
-    with ended_in_order(), ExitStack() as stack:
-        if file is not None:
-            key = keys.points if keys else None
-            source = stack.enter_context(sources.from_path(site, file, key, only, options.choice))
-        elif options.choice.is_everything:
-            source = point_choice.whole(stack.enter_context(points_of(deployment, keys)), wanted, only)
-        else:
-            found = stack.enter_context(points_of(deployment, keys))
-            source = point_choice.for_queues(site, found, wanted, options.choice)
-        return run_restore(site, source, only, options, RunOptions(plan, yes, as_json), skip_refused=skip_refused)
+    with ended_in_order():
+        if rehearse:
+            return run_rehearsal(deployment, wanted, options.choice, as_json=as_json)
+        if (file or address) and only is None and restore_progress.is_blank(deployment):
+            return _on_blank_hosts(deployment, wanted, hosts, run, skip_refused=skip_refused)
+        if hosts is not None:
+            raise click.UsageError("--hosts is for a whole restore with FILE or --from, in an empty directory")
+        with wanted.opened(deployment, only, options.choice) as found:
+            source = found.source
+            if only is None and source.backup.directory and not found.has_own_key:
+                source = replace(source, lines=(*source.lines, OTHER_SECRETS), asks=True)
+            return run_restore(site_of(deployment), source, only, options, run, skip_refused=skip_refused)
+
+
+def _on_blank_hosts(
+    deployment: AnyDeployment, wanted: WantedBackup, hosts: str | None, run: RunOptions, *, skip_refused: bool
+) -> int:
+    """Deploy the saved cluster from this directory, and restore everything into it."""
+    from rmqcluster.cli.maintain import lost_site  # It needs Docker's SDK, which a member's image lacks.
+
+    if wanted.file is None and wanted.at is None:
+        wanted = replace(wanted, at=restore_progress.begun_from())
+    with wanted.opened(deployment, None, QueueChoice()) as found:
+        site = lost_site.rebuild(found, wanted.address, hosts, run)
+        if run.only_plan:
+            return int(ExitCode.OK)
+        source = replace(found.source, lines=(), asks=False, argument="")
+        options = RestoreOptions(adds=True)  # Applications that were left running may have published already.
+        code = run_restore(site, source, None, options, run, skip_refused=skip_refused)
+    restore_progress.end()
+    return code
 
 
 def _abandon(site: BackupSite, run: RunOptions) -> int:

@@ -20,6 +20,10 @@ class Backup(Protocol):
         """The index of its messages, or None if it was taken without them."""
 
     @property
+    def directory(self) -> bytes | None:
+        """The cluster's sealed directory, or None if it has none."""
+
+    @property
     def checksum(self) -> str:
         """Tells it from every other backup, so that an interrupted restore continues only from the same one."""
 

@@ -33,6 +33,10 @@ class ClusterTarget(ExitStack, ABC):
         an error with the same exit code.
         """
 
+    def ask_apart(self, request: "Request", operator: "Operator") -> "Answer":
+        """Handle a request that needs RabbitMQ's programs but not the cluster, as far from its members as possible."""
+        return self.ask(request, operator)
+
     def running_releases(self) -> Releases:
         """Return the releases of rmqcluster that the members run, as far as this host can find out."""
         return {}

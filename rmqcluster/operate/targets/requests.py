@@ -7,7 +7,7 @@ releases run this module by its name, so the name has to stay.
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from typing import Any
 
 from rmqcluster import __version__
@@ -54,7 +54,23 @@ class ContentsRequest:
     """A request to list the queues and the permissions. The answer has them as tables, under the key "text"."""
 
 
-Request = BackupRequest | BackupMessagesRequest | ContentsRequest | MessageRequest | MigrationRequest | PurgeRequest
+@dataclass(frozen=True, slots=True)
+class RehearsalRequest:
+    """A request to rehearse a restore. Each read of the operator gives one batch."""
+
+    contents: Any = field(repr=False)  # as `parse_contents` takes it
+    index: Any = field(repr=False)  # as `parse_index` takes it; only the queues whose batches will come have messages
+
+
+Request = (
+    BackupRequest
+    | BackupMessagesRequest
+    | ContentsRequest
+    | MessageRequest
+    | MigrationRequest
+    | PurgeRequest
+    | RehearsalRequest
+)
 
 
 def _backup(session: Session, request: BackupRequest, _operator: Operator) -> Answer:
@@ -95,6 +111,14 @@ def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answe
     return purge.summary(entries)
 
 
+def _rehearsal(session: Session, request: RehearsalRequest, operator: Operator) -> Answer:
+    from rmqcluster.operate.backup import (
+        rehearsal_request,
+    )  # It loads all of the restore, which no other request needs.
+
+    return rehearsal_request.answer(session, request, operator)
+
+
 @dataclass(frozen=True, slots=True)
 class _RequestKind:
     name: str  # what the envelope calls this kind
@@ -110,6 +134,7 @@ _KINDS: Mapping[type, _RequestKind] = {
     MigrationRequest: _RequestKind("migration", _migration),
     MoveRequest: _RequestKind(MoveRequest.KIND, _move),
     PurgeRequest: _RequestKind("purge", _purge),
+    RehearsalRequest: _RequestKind("rehearsal", _rehearsal),
 }
 
 
@@ -139,7 +164,7 @@ def _from_envelope(received: Mapping[str, Any]) -> Any:
         unknown = f"version {received.get('version')} of the requests"
     elif request_type is None:
         unknown = f"the request {received.get('kind')}"
-    elif unknown_fields := received["fields"].keys() - {field.name for field in fields(request_type)}:
+    elif unknown_fields := received["fields"].keys() - {known.name for known in fields(request_type)}:
         unknown = f"{', '.join(sorted(unknown_fields))} in the request {received['kind']}"
     else:
         return request_type(**received["fields"])

@@ -6,7 +6,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from rmqcluster.base.commands import Command, shell_word
+from rmqcluster.base.commands import UP, Command, shell_word
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.deploy import remote
 from rmqcluster.deploy.releases import Releases
@@ -17,7 +17,7 @@ from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable
 from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import wanted
 from rmqcluster.deploy.swarm.project.wanted import Project
-from rmqcluster.errors import ConfigurationError
+from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import TheStack
@@ -49,6 +49,20 @@ class StackTarget(ClusterTarget):
         engine = self.inside.engine
         argv = [engine.program(), "exec", "-i", self.inside.container(*MEMBERS), "python3", "-m", remote.MODULE]
         return requests.send(Piped("rmqcluster in the stack", argv, engine.program_environment()), request, operator)
+
+    def ask_apart(self, request: "Request", operator: "Operator") -> "Answer":
+        """Handle the request in a new container of the members' image, which has no network and none of the secrets."""
+        from rmqcluster.operate.targets import requests
+
+        engine = self.inside.engine
+        member = engine.services(self.stack).get(MEMBERS[0])
+        if member is None:
+            raise OperationRefused(f"stack {self.stack} is not deployed, so its image is unknown. Type:  {UP}")
+        limits = ["--network", "none", "--cap-drop", "ALL", "--memory", "2g", "--no-healthcheck", "--init"]
+        scratch = ["--env", "TMPDIR=/var/lib/rabbitmq"]  # the image's volume, which is removed with the container
+        program = ["--entrypoint", "python3", member.image, "-m", remote.MODULE]
+        argv = [engine.program(), "run", "--rm", "-i", "--log-driver", "none", *limits, *scratch, *program]
+        return requests.send(Piped("rmqcluster in a container", argv, engine.program_environment()), request, operator)
 
     def running_releases(self) -> Releases:
         # The command itself reports a missing engine or setting, and may work although Swarm has no leader.

@@ -1,0 +1,112 @@
+"""The part of `restore` that brings back a cluster's directory, and deploys it on blank hosts."""
+
+import os
+import secrets
+from contextlib import closing
+from pathlib import Path
+
+import click
+
+from rmqcluster.base.commands import Command, DemoCommand
+from rmqcluster.base.config import files
+from rmqcluster.cli.deployment import AnyDeployment
+from rmqcluster.cli.lifecycle import changes
+from rmqcluster.cli.maintain import restore_progress
+from rmqcluster.cli.maintain.backup_site import destination_at, points_of, site_of
+from rmqcluster.cli.maintain.wanted_backup import FoundBackup
+from rmqcluster.cli.named_cluster import current_target
+from rmqcluster.cli.runner import Question, RunOptions, confirm
+from rmqcluster.cli.session import deployment_of
+from rmqcluster.cli.terminal import say
+from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
+from rmqcluster.deploy.backups import new_site, sealing
+from rmqcluster.deploy.backups.cluster_files import ENV, ClusterFiles
+from rmqcluster.deploy.backups.destination import DirectoryDestination, SftpDestination
+from rmqcluster.deploy.backups.keys import Keys, ensure_keys
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.project import gitignore
+from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, WrongArgument
+from rmqcluster.operate.backup.point_list import PointList
+from rmqcluster.operate.backup.site import BackupSite
+from rmqcluster.operate.backup.sources import RestoreSource
+from rmqcluster.operate.targets.choice import COMPOSE, DEFAULT_STACK
+
+
+def rebuild(found: FoundBackup, address: str | None, hosts: str | None, run: RunOptions) -> BackupSite:
+    """Write the saved directory and deploy its cluster, unless only the plan is wanted. Return that cluster."""
+    if run.as_json:
+        raise WrongArgument("a restore on blank hosts has no --json. Nothing was done")
+    for line in found.source.lines:
+        say(line)
+    if not Path(ENV).exists():
+        _write_directory(found.source, found.keys, address, hosts, run)
+    deployment = deployment_of(current_target())
+    if not run.only_plan:
+        _deploy(deployment, run)
+        if found.points is not None:
+            with points_of(deployment, found.keys, address) as later:
+                _check_source_is_lost(found.points, later)
+    return site_of(deployment)
+
+
+def _write_directory(
+    source: RestoreSource, keys: Keys | None, address: str | None, hosts: str | None, run: RunOptions
+) -> None:
+    """Say what will happen and, unless only that is wanted, write the saved files here. It replaces none."""
+    sealed = source.backup.directory
+    saved = sealing.unseal(sealed, keys) if sealed and keys else None
+    if keys is None or saved is None or not (new_site.is_over_ssh(saved) or COMPOSE in saved.files):
+        raise OperationRefused(
+            f"refused, nothing was changed: no cluster is here, and {source.name} has no directory of a stack or of "
+            f"hosts. Start a cluster, with {Command('init')} or {DemoCommand('up')} and restore into that"
+        )
+    saved = _for_these_hosts(saved, hosts)
+    if address and not isinstance(destination := destination_at(address), DirectoryDestination):
+        ssh_key = files.read_bytes(destination.key_file) if isinstance(destination, SftpDestination) else None
+        saved = new_site.with_destination(saved, address, os.environ, ssh_key)
+    if conflicts := saved.conflicts(Path()):
+        raise OperationRefused(f"refused, nothing was changed: {conflicts[0]} is in the way. Use an empty directory")
+    place = saved.settings.get(HOSTS_VARIABLE) or f"this Swarm, as stack {saved.settings.get('STACK', DEFAULT_STACK)}"
+    say(f"No cluster is here. The saved directory goes into {Path.cwd()}, and is deployed on {place}.")
+    if run.only_plan:
+        return
+    confirm(Question("Deploy the saved cluster there, and restore it?"), run)
+    if ensure_keys(Path(), keys)[0].points != keys.points:
+        raise OperationRefused("refused, nothing was changed: another key of backups is here. Use an empty directory")
+    restore_progress.begin(source.backup.manifest.at)
+    saved.write(Path())
+    for line in gitignore.protect(Path(), {}):
+        say(line)
+
+
+def _for_these_hosts(saved: ClusterFiles, hosts: str | None) -> ClusterFiles:
+    if new_site.is_over_ssh(saved):
+        return new_site.over_ssh(saved, hosts, secrets.token_urlsafe())
+    if hosts is not None:
+        raise WrongArgument("the saved cluster is a stack, so it takes no --hosts. Type this on a manager of a Swarm")
+    with closing(Engine(os.environ)) as engine:
+        return new_site.on_swarm(saved, {name for node in engine.nodes() for name in (node.name, node.id)})
+
+
+def _deploy(deployment: AnyDeployment, run: RunOptions) -> None:
+    """Build and start the cluster of this directory."""
+    try:
+        if Path(COMPOSE).exists() and deployment.build():
+            raise CommandFailed("the images were not built")
+        code = click.get_current_context().invoke(changes.up, yes=run.yes)
+    except RmqclusterError as error:
+        error.args = (f"{error}\nNothing is restored yet. Once that is corrected, type the same restore command again",)
+        raise
+    if code:
+        say("warning: the new cluster is not healthy; the restore goes on as far as it can", err=True)
+
+
+def _check_source_is_lost(before: PointList, after: PointList) -> None:
+    """Raise OperationRefused if the saved cluster has made a point between these two listings."""
+    last, newest = before.points[-1].summary, after.points[-1].summary
+    if newest.number > last.number and newest.cluster_id == last.cluster_id:
+        raise OperationRefused(
+            f"the saved cluster still runs: it has just made {after.points[-1].label}. Nothing is restored, because "
+            f"its tasks and shovels would run twice. Stop it, and type this again in an empty directory; or remove the "
+            f"new cluster with {Command('clean')} and try the backup with:  {Command('restore --rehearse')}"
+        )

@@ -1,0 +1,30 @@
+"""`restore --rehearse`, which proves a backup in a throw-away broker."""
+
+from dataclasses import asdict
+
+import click
+
+from rmqcluster.cli.deployment import AnyDeployment
+from rmqcluster.cli.maintain.wanted_backup import WantedBackup
+from rmqcluster.cli.terminal import echo_json, waiting_for, warn
+from rmqcluster.errors import ExitCode
+from rmqcluster.operate.backup import rehearsing
+from rmqcluster.operate.backup.message_choice import QueueChoice
+
+
+def run_rehearsal(deployment: AnyDeployment, wanted: WantedBackup, choice: QueueChoice, *, as_json: bool) -> int:
+    """Rehearse the restore of a backup, and print the result. The exit code is DEGRADED unless all has arrived."""
+    with wanted.opened(deployment, None, QueueChoice()) as found:
+        source = found.source
+        for line in source.lines:
+            click.echo(line, err=as_json)
+        with waiting_for("the rehearsal", warn) as say:
+            result = rehearsing.rehearse(deployment.target.ask_apart, source.backup, choice, say)
+    for fault in result.faults:
+        warn(f"rmqcluster: {fault}")
+    if as_json:
+        echo_json({"outcome": "incomplete" if result.faults else "done", **source.fields, **asdict(result)})
+    else:
+        verdict = "does not restore in full" if result.faults else "restores"
+        click.echo(f"{result.summary()}\n{source.name} {verdict} on RabbitMQ {result.rabbitmq}; no cluster was changed")
+    return int(ExitCode.DEGRADED if result.faults else ExitCode.OK)

@@ -1,0 +1,33 @@
+"""The mark in a directory that a restore on blank hosts has written, so that the same command continues there."""
+
+from datetime import datetime
+from pathlib import Path
+
+from rmqcluster.base import atomic
+from rmqcluster.base.config import files
+from rmqcluster.cli.deployment import AnyDeployment
+from rmqcluster.deploy.backups.cluster_files import ENV
+from rmqcluster.operate.targets.local import HostsTarget
+
+MARK = Path(".restore-unfinished")
+
+
+def is_blank(deployment: AnyDeployment) -> bool:
+    """Tell whether neither this directory nor any setting names a cluster, or only the one being restored here."""
+    target = deployment.target
+    if isinstance(target, HostsTarget):
+        return not (Path(ENV).exists() or target.session.settings.cookie or target.session.settings.accounts)
+    return MARK.exists() and not target.option
+
+
+def begin(backup_time: datetime) -> None:
+    atomic.write_file(MARK, backup_time.isoformat(timespec="seconds").encode())
+
+
+def begun_from() -> str | None:
+    """Return the time of the backup from which an interrupted restore has written this directory."""
+    return files.read_text(MARK) if MARK.exists() and Path(ENV).exists() else None
+
+
+def end() -> None:
+    MARK.unlink(missing_ok=True)

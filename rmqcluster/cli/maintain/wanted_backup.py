@@ -1,0 +1,65 @@
+"""Opens the backup file or the restore point that the arguments of `restore` name."""
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+import click
+
+from rmqcluster.base.moments import parse_moment
+from rmqcluster.cli.deployment import AnyDeployment
+from rmqcluster.cli.maintain.backup_site import keys_of, points_of, site_of
+from rmqcluster.deploy.backups.keys import Keys, find_keys
+from rmqcluster.operate.backup import point_choice, sources
+from rmqcluster.operate.backup.message_choice import QueueChoice
+from rmqcluster.operate.backup.point_choice import WantedTime
+from rmqcluster.operate.backup.point_list import PointList
+from rmqcluster.operate.backup.sources import RestoreSource
+
+_WITH_SECONDS = re.compile(r"\d:\d\d:\d\d")
+
+
+@dataclass(frozen=True, slots=True)
+class FoundBackup:
+    source: RestoreSource
+    keys: Keys | None
+    has_own_key: bool  # whether the keys are those of the cluster that the command acts on
+    points: PointList | None = None  # from which it was chosen, unless it is a file
+
+
+@dataclass(frozen=True, slots=True)
+class WantedBackup:
+    """The values of FILE, `--at`, `--from` and `--key`."""
+
+    file: Path | None = None
+    at: str | None = None
+    address: str | None = None
+    key_file: Path | None = None
+
+    def __post_init__(self) -> None:
+        if self.file is not None and (self.at, self.address) != (None, None):
+            raise click.UsageError("--at and --from choose a restore point, so they take no FILE")
+
+    @contextmanager
+    def opened(self, deployment: AnyDeployment, only: str | None, choice: QueueChoice) -> Iterator[FoundBackup]:
+        """Choose the backup for this part or these queues, and keep it open for the block."""
+        time = None
+        if self.at is not None:
+            time = WantedTime(parse_moment(self.at, datetime.now(UTC)), bool(_WITH_SECONDS.search(self.at)))
+        site = site_of(deployment)
+        keys = keys_of(deployment, self.key_file) or find_keys(Path())
+        own_keys = keys if self.key_file is None else deployment.backup_keys()
+        has_own_key = keys is not None and own_keys is not None and keys.points == own_keys.points
+        if self.file is not None:
+            with sources.from_path(site, self.file, keys.points if keys else None, only, choice) as source:
+                yield FoundBackup(source, keys, has_own_key)
+            return
+        with points_of(deployment, keys, self.address) as points:
+            if choice.is_everything:
+                source = point_choice.whole(points, time, only)
+            else:
+                source = point_choice.for_queues(site, points, time, choice)
+            yield FoundBackup(source, keys, has_own_key, points)

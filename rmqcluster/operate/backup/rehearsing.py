@@ -1,0 +1,73 @@
+"""Proves that a backup restores, without touching any cluster. `rehearsal_request.py` is the other side."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from typing import Any
+
+from rmqcluster.base.amounts import quantity
+from rmqcluster.base.text import Say, printable
+from rmqcluster.operate.backup.backup import Backup
+from rmqcluster.operate.backup.message_choice import QueueChoice
+from rmqcluster.operate.backup.message_progress import BatchOperator
+from rmqcluster.operate.targets.requests import RehearsalRequest
+
+Ask = Callable[[RehearsalRequest, BatchOperator], dict[str, Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class Rehearsed:
+    """What a rehearsal has found."""
+
+    rabbitmq: str
+    refused: list[str]  # a line for each definition
+    skipped: int  # the number of definitions that were left out on purpose, such as shovels
+    queues: list[dict[str, Any]]  # each that had messages
+    tasks: int | None  # None if the backup has no task database
+
+    @property
+    def faults(self) -> list[str]:
+        return [*self.refused, *(_difference(queue) for queue in self.queues if not queue["are_equal"])]
+
+    def summary(self) -> str:
+        arrived = sum(queue["arrived"] for queue in self.queues if queue["are_equal"])
+        saved = quantity(sum(queue["saved"] for queue in self.queues), "message")
+        lines = [f"{arrived:,} of {saved} in {quantity(len(self.queues), 'queue')} have arrived unchanged"]
+        if self.tasks is not None:
+            lines.append(f"the task database is intact, with {quantity(self.tasks, 'task')}; it was read, not loaded")
+        return "\n".join(lines)
+
+
+def rehearse(ask: Ask, backup: Backup, choice: QueueChoice, say: Say) -> Rehearsed:
+    """Restore all definitions and the chosen queues' messages into a throw-away broker, and compare what arrives.
+
+    Raises CommandFailed if the backup is damaged.
+    """
+    database = backup.manifest.database
+    for _ in backup.dump() if database else ():
+        pass  # Reading it checks it.
+    index = backup.saved_queues or ()
+    chosen = choice.among([queue.key for queue in index], "the backup")
+    numbers = [number for number, queue in enumerate(index) if queue.key in chosen and queue.messages]
+
+    def parts() -> Iterator[bytes]:
+        for batch in backup.batches(numbers) if numbers else ():
+            yield batch.head() + batch.records
+
+    saved = backup.contents
+    contents = {
+        "definitions": saved.definitions,
+        "queues": saved.queue_rows(),
+        "internal_exchanges_included": saved.internal_exchanges_included,
+        "is_exact": saved.is_exact,
+    }
+    rows = [(queue if queue.key in chosen else replace(queue, messages=0, bytes=0)).as_json() for queue in index]
+    answer = ask(RehearsalRequest(contents, rows), BatchOperator(say, "restored", 0, parts=parts()))
+    return Rehearsed(**answer, tasks=database.tasks if database else None)
+
+
+def _difference(queue: dict[str, Any]) -> str:
+    name = printable(f"{queue['vhost']} {queue['name']}", 160)
+    if queue["arrived"] == queue["saved"]:
+        return f"{name}: all {queue['saved']:,} messages have arrived, but not all are unchanged"
+    reason = f" ({printable(queue['problem'], 300)})" if queue["problem"] else ""
+    return f"{name}: {queue['arrived']:,} messages have arrived instead of {queue['saved']:,}{reason}"

@@ -1,0 +1,113 @@
+"""`restore` in an empty directory: what it writes, deploys and refuses. Deploying and restoring are stand-ins here."""
+
+import os
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from rmqcluster.cli.main import run
+from rmqcluster.cli.maintain import lost_site, restore, restore_progress
+from rmqcluster.deploy.backups import new_site, sealing
+from rmqcluster.deploy.backups.cluster_files import ClusterFiles, SavedFile
+from rmqcluster.deploy.backups.keys import Keys, read_keys
+from rmqcluster.errors import NotRunning, OperationRefused
+from rmqcluster.operate.backup import archive
+from rmqcluster.operate.backup.archive import Manifest
+from rmqcluster.operate.backup.contents import Inventory
+
+AT = datetime(2026, 3, 1, 3, 17, tzinfo=UTC)
+OVER_SSH = b"MEMBER_HOSTS=a,b,c\nREDIS_ON=a\nRMQCLUSTER_SIZE=3\nCLUSTER_ID=old\nMQ_APP1_PASS=kept\n"
+
+
+def files(dotenv):
+    return ClusterFiles({".env": SavedFile(dotenv), "tls/ca.key": SavedFile(b"the old CA")})
+
+
+def written():
+    return ClusterFiles({".env": SavedFile(Path(".env").read_bytes())}).settings
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    """A backup and its key beside an empty directory, in which the test works."""
+    for name in [name for name in os.environ if name.startswith(("RMQCLUSTER_", "RABBITMQ_", "MQ_", "REDIS_"))]:
+        monkeypatch.delenv(name)
+    keys = Keys.generate()
+    (tmp_path / "backup.key").write_text(keys.as_text())
+    manifest = Manifest(AT, "lost", "0.19.0", "4.2.5", None)
+    contents = Inventory({"users": [{"name": "admin"}]}, {})
+    with (tmp_path / "b.zip").open("w+b") as file:
+        archive.write(
+            file, manifest, contents, None, key=keys.points, sealed_directory=sealing.seal(files(OVER_SSH), keys)
+        )
+    (tmp_path / "new").mkdir()
+    monkeypatch.chdir(tmp_path / "new")
+    steps = []
+    monkeypatch.setattr(lost_site, "_deploy", lambda *_: steps.append("deploy"))
+    monkeypatch.setattr(restore, "run_restore", lambda *_, **__: steps.append("restore") or 0)
+    monkeypatch.setattr("rmqcluster.operate.targets.over_ssh.SshTarget.running_releases", lambda _: {})
+    return SimpleNamespace(keys=keys, steps=steps, words=["restore", "../b.zip", "--key", "../backup.key"])
+
+
+def test_the_saved_directory_comes_back_for_the_new_hosts(site):
+    assert run([*site.words, "--hosts", "root@x,y,z", "--yes"]) == 0
+
+    settings = written()
+    assert settings.pop("CLUSTER_ID") != "old"
+    assert settings == {"MEMBER_HOSTS": "root@x,y,z", "REDIS_ON": "x", "MQ_APP1_PASS": "kept"}
+    assert Path("tls/ca.key").read_bytes() == b"the old CA"
+    assert read_keys(Path("backup.key")) == site.keys
+    assert (site.steps, restore_progress.MARK.exists()) == (["deploy", "restore"], False)
+
+
+@pytest.mark.parametrize("more", [["--plan"], [], ["--yes", "--hosts", "x,y"], ["--yes", "--json"]])
+def test_a_plan_a_missing_consent_or_a_mistake_writes_nothing(site, more):
+    assert (run([*site.words, *more]) == 0) == (more == ["--plan"])
+    assert (list(Path().iterdir()), site.steps) == ([], [])
+
+
+def test_the_same_command_continues_with_the_same_directory_and_only_once(site, monkeypatch):
+    def fail(*_):
+        raise NotRunning("a host is away")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(lost_site, "_deploy", fail)
+        assert run([*site.words, "--yes"]) != 0
+    first = written()
+    assert restore_progress.begun_from() == "2026-03-01T03:17:00+00:00"
+
+    assert run([*site.words, "--yes"]) == run([*site.words, "--yes"]) == 0
+    assert (written(), site.steps) == (first, ["deploy", "restore", "restore"])
+
+
+def test_a_present_env_is_never_replaced(site):
+    Path(".env").write_text("MEMBER_HOSTS=mine\n")
+    assert run([*site.words, "--yes"]) == 0
+    assert (Path(".env").read_text(), site.steps) == ("MEMBER_HOSTS=mine\n", ["restore"])
+
+
+def test_a_stack_forgets_only_its_placements_on_nodes_that_are_gone():
+    lines = ["A_PLACEMENT='node.hostname == gone'", "B_PLACEMENT=node.hostname==here", "C_PLACEMENT=node.role==manager"]
+    assert new_site.on_swarm(files("\n".join(lines).encode()), {"here"}).settings.keys() == {
+        "B_PLACEMENT",
+        "C_PLACEMENT",
+    }
+
+
+def test_the_login_that_has_worked_replaces_the_saved_one():
+    saved = files(b"BACKUP_TO=s3://old\nBACKUP_S3_ENDPOINT=https://old\nBACKUP_S3_SECRET=revoked\n")
+    settings = new_site.with_destination(saved, "s3://new", {"BACKUP_S3_SECRET": "a 'new' $one"}, None).settings
+    assert settings == {"BACKUP_TO": "s3://new", "BACKUP_S3_SECRET": "a 'new' $one"}
+
+
+def test_a_cluster_that_still_makes_points_is_not_restored_a_second_time():
+    def listed(number, cluster_id):
+        summary = SimpleNamespace(number=number, cluster_id=cluster_id)
+        return SimpleNamespace(points=[SimpleNamespace(summary=summary, label="a point")])
+
+    lost_site._check_source_is_lost(listed(7, "old"), listed(7, "old"))
+    lost_site._check_source_is_lost(listed(7, "old"), listed(8, "restored"))
+    with pytest.raises(OperationRefused, match="still runs"):
+        lost_site._check_source_is_lost(listed(7, "old"), listed(8, "old"))
