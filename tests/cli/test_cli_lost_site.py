@@ -1,5 +1,6 @@
 """`restore` in an empty directory: what it writes, deploys and refuses. Deploying and restoring are stand-ins here."""
 
+import io
 import os
 from datetime import UTC, datetime
 from pathlib import Path
@@ -63,7 +64,8 @@ def test_the_saved_directory_comes_back_for_the_new_hosts(site):
 
 
 @pytest.mark.parametrize("more", [["--plan"], [], ["--yes", "--hosts", "x,y"], ["--yes", "--json"]])
-def test_a_plan_a_missing_consent_or_a_mistake_writes_nothing(site, more):
+def test_a_plan_a_missing_consent_or_a_mistake_writes_nothing(site, more, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
     assert (run([*site.words, *more]) == 0) == (more == ["--plan"])
     assert (list(Path().iterdir()), site.steps) == ([], [])
 

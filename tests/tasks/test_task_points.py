@@ -15,8 +15,8 @@ from rmqcluster.operate.backup.points.tasks import HeldTasks
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
+from rmqcluster.tasks.migrations.first_tables import REVISION
 from rmqcluster.tasks.storage import database as task_database
-from rmqcluster.tasks.storage.first_tables import REVISION
 from rmqcluster.tasks.storage.schema import TABLES, revisions
 from tests.support.application_rig import filled, server, tasks, url_of  # noqa: F401
 

@@ -5,16 +5,15 @@ import secrets
 from contextlib import closing
 from pathlib import Path
 
-import click
-
 from rmqcluster.base.commands import Command, DemoCommand
 from rmqcluster.base.config import files
+from rmqcluster.cli import questions
 from rmqcluster.cli.deployment import AnyDeployment
-from rmqcluster.cli.lifecycle import changes
 from rmqcluster.cli.maintain import restore_progress
 from rmqcluster.cli.maintain.backup_site import destination_at, points_of, site_of
 from rmqcluster.cli.maintain.wanted_backup import FoundBackup
 from rmqcluster.cli.named_cluster import current_target
+from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import deployment_of
 from rmqcluster.cli.terminal import say
@@ -70,6 +69,7 @@ def _write_directory(
     say(f"No cluster is here. The saved directory goes into {Path.cwd()}, and is deployed on {place}.")
     if run.only_plan:
         return
+    questions.name_cluster(lambda: f"a new one on {place}")
     confirm(Question("Deploy the saved cluster there, and restore it?"), run)
     if ensure_keys(Path(), keys)[0].points != keys.points:
         raise OperationRefused("refused, nothing was changed: another key of backups is here. Use an empty directory")
@@ -93,7 +93,7 @@ def _deploy(deployment: AnyDeployment, run: RunOptions) -> None:
     try:
         if Path(COMPOSE).exists() and deployment.build():
             raise CommandFailed("the images were not built")
-        code = click.get_current_context().invoke(changes.up, yes=run.yes)
+        code = deployment.up(PlanOptions(yes=run.yes, offers_correction=True), {})
     except RmqclusterError as error:
         error.args = (f"{error}\nNothing is restored yet. Once that is corrected, type the same restore command again",)
         raise

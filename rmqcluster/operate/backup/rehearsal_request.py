@@ -23,13 +23,13 @@ from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
 from rmqcluster.operate.backup.message_saving import MessageOptions, MessageSource
+from rmqcluster.operate.backup.rehearsing import RehearsalRequest
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.throw_away_broker import throw_away_broker
 from rmqcluster.operate.session import Session
 
 if TYPE_CHECKING:
     from rmqcluster.operate.messages.requests import Operator
-    from rmqcluster.operate.targets.requests import RehearsalRequest
 
 _RECORD_HEAD = struct.Struct(">BI")  # see `rmqcluster_backup_records.erl`
 _CHUNK_FORM = 5  # It tells where a stream's chunk begins, and a restore may divide them differently.
@@ -62,7 +62,7 @@ class _RelayedBackup:
     checksum = "rehearsal"
     directory = None
 
-    def __init__(self, request: "RehearsalRequest", operator: "Operator") -> None:
+    def __init__(self, request: RehearsalRequest, operator: "Operator") -> None:
         self._operator = operator
         self.tally = Tally()
         self.contents = contents = parse_contents(request.contents)
@@ -85,7 +85,7 @@ class _RelayedBackup:
         return iter(())
 
 
-def answer(session: Session, request: "RehearsalRequest", operator: "Operator") -> dict[str, Any]:
+def answer(session: Session, request: RehearsalRequest, operator: "Operator") -> dict[str, Any]:
     """Rehearse. The answer has the refused definitions, and what has become of each queue's messages."""
     backup = _RelayedBackup(request, operator)
     filled = [queue for queue in backup.saved_queues if queue.messages]

@@ -1,15 +1,25 @@
 """Proves that a backup restores, without touching any cluster. `rehearsal_request.py` is the other side."""
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
-from typing import Any
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any
 
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.text import Say, printable
-from rmqcluster.operate.backup.backup import Backup
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_progress import BatchOperator
-from rmqcluster.operate.targets.requests import RehearsalRequest
+
+if TYPE_CHECKING:
+    from rmqcluster.operate.backup.backup import Backup
+
+
+@dataclass(frozen=True, slots=True)
+class RehearsalRequest:
+    """A request to rehearse a restore. Each read of the operator gives one batch."""
+
+    contents: Any = field(repr=False)  # as `parse_contents` takes it
+    index: Any = field(repr=False)  # as `parse_index` takes it; only the queues whose batches will come have messages
+
 
 Ask = Callable[[RehearsalRequest, BatchOperator], dict[str, Any]]
 
@@ -37,7 +47,7 @@ class Rehearsed:
         return "\n".join(lines)
 
 
-def rehearse(ask: Ask, backup: Backup, choice: QueueChoice, say: Say) -> Rehearsed:
+def rehearse(ask: Ask, backup: "Backup", choice: QueueChoice, say: Say) -> Rehearsed:
     """Restore all definitions and the chosen queues' messages into a throw-away broker, and compare what arrives.
 
     Raises CommandFailed if the backup is damaged.

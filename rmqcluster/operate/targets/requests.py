@@ -7,7 +7,7 @@ releases run this module by its name, so the name has to stay.
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, fields
 from typing import Any
 
 from rmqcluster import __version__
@@ -27,6 +27,7 @@ from rmqcluster.operate import contents, framing
 from rmqcluster.operate.backup import brokers, message_requests
 from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
+from rmqcluster.operate.backup.rehearsing import RehearsalRequest
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.messages import requests as messages
@@ -52,14 +53,6 @@ class PurgeRequest:
 @dataclass(frozen=True, slots=True)
 class ContentsRequest:
     """A request to list the queues and the permissions. The answer has them as tables, under the key "text"."""
-
-
-@dataclass(frozen=True, slots=True)
-class RehearsalRequest:
-    """A request to rehearse a restore. Each read of the operator gives one batch."""
-
-    contents: Any = field(repr=False)  # as `parse_contents` takes it
-    index: Any = field(repr=False)  # as `parse_index` takes it; only the queues whose batches will come have messages
 
 
 Request = (
@@ -164,7 +157,7 @@ def _from_envelope(received: Mapping[str, Any]) -> Any:
         unknown = f"version {received.get('version')} of the requests"
     elif request_type is None:
         unknown = f"the request {received.get('kind')}"
-    elif unknown_fields := received["fields"].keys() - {known.name for known in fields(request_type)}:
+    elif unknown_fields := received["fields"].keys() - {field.name for field in fields(request_type)}:
         unknown = f"{', '.join(sorted(unknown_fields))} in the request {received['kind']}"
     else:
         return request_type(**received["fields"])

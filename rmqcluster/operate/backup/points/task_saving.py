@@ -14,8 +14,8 @@ from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Dumped
 from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.points.tasks import HeldTasks, Stretch
+from rmqcluster.tasks.migrations.first_tables import REVISION
 from rmqcluster.tasks.storage.database import Connection, dial, translated
-from rmqcluster.tasks.storage.first_tables import REVISION
 from rmqcluster.tasks.storage.schema import TABLES
 
 STRETCH_PAGES = 64  # half a MiB

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, Self
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Dumped
 from rmqcluster.operate.backup.blob import Blob
-from rmqcluster.tasks.storage.first_tables import CREATE_FIRST_TABLES, REVISION
+from rmqcluster.tasks.migrations.first_tables import CREATE_FIRST_TABLES, REVISION
 from rmqcluster.tasks.storage.schema import CREATE_SIDE_TABLES, TABLES
 
 # Existing tables are emptied rather than dropped, so that an operator's own indexes and views stay.

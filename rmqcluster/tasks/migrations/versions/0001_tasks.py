@@ -2,7 +2,7 @@
 
 from alembic import op
 
-from rmqcluster.tasks.storage.first_tables import CREATE_FIRST_TABLES
+from rmqcluster.tasks.migrations.first_tables import CREATE_FIRST_TABLES
 
 revision = "0001"
 down_revision = None
