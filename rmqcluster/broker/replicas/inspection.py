@@ -39,7 +39,7 @@ from typing import Any
 
 from rmqcluster.broker.definitions import leftovers, translation
 from rmqcluster.broker.erlang import ON_NODES, called, compiled_if_wide, function, inlined, json_call, quoted
-from rmqcluster.broker.replicas import backup_records, broker_parts, plugin_tables
+from rmqcluster.broker.replicas import broker_parts, plugin_tables
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.helpers import MIGRATION, MIGRATION_REPORT
@@ -99,7 +99,7 @@ def parse(answer: object, node: str) -> QueueReport:
             drained,
             usage,
             provisioned=(str(stamp), leftovers.read(things)),
-            backups=backup_records.parse(answer.get("backup", ""), answer.get("points", "")),
+            backup_records=(answer.get("backup", ""), answer.get("points", "")),
             without_type_choice=_names(answer.get("without_type_choice", [])),
             migration=_migration(*answer["migration"]) if answer.get("migration") else None,
             plugin_data=plugin_tables.parse(answer.get("plugins", {}), members),

@@ -84,6 +84,7 @@ class Agent:
         self.sign_of_life: Callable[[str], None] = lambda _text: None  # for failed ticks before the first snapshot
         self.name_trouble: Callable[[], str] = lambda: ""
         self.tls_state: Callable[[], TlsState | None] = lambda: None
+        self.parse_backups: Callable[[str, str], BackupFacts | None] = lambda _backup, _points: None
         self.login_checks: Callable[[], tuple[LoginCheck, ...] | None] = lambda: None
         self.disk_health: Callable[[bool], DiskHealth | None] = lambda _is_broker_down: None
         self.follow_installation: Callable[[], str | None] = lambda: None
@@ -331,7 +332,7 @@ class Agent:
             )
             self._diagnoses = repairs.diagnose(observation.queues)
             self._stuck_queues = queue_notes.stuck_labels(observation.queues)
-            backups = observation.queues.backups
+            backups = self.parse_backups(*observation.queues.backup_records)
             self._backups = backups and replace(backups, overdue_hours=observation.policy.backup_overdue_hours)
             self._single_copies = single_copies.count(observation.queues, self._single_copies)
             self._plugin_data = plugin_data.announced(observation.queues.plugin_data)

@@ -6,7 +6,6 @@ then has no sample, and is never reported as 0.
 """
 
 from collections.abc import Callable
-from datetime import UTC, datetime
 
 from rmqcluster import __version__
 from rmqcluster.cluster.core.disk import DiskState
@@ -76,9 +75,9 @@ def _expiring(status: Status) -> Samples:
     return {(node, kind): kind in expiring for node, expiring in by_node.items() for kind in WARNING_DAYS}
 
 
-def _backup_age(o: Observation) -> Value:
-    backup_at = o.queues.backups.newest_at if o.queues is not None and o.queues.backups is not None else None
-    return None if backup_at is None else max(0.0, datetime.now(UTC).timestamp() - backup_at)
+def _backup_age(status: Status, snapshot: Snapshot) -> Value:
+    age_seconds = status.backups.age_seconds if status.backups else None
+    return _as_lease_holder(lambda _: age_seconds)(status, snapshot)
 
 
 def _of_backups(read: Callable[[BackupStatus], Value]) -> ReadOfCluster:
@@ -253,7 +252,7 @@ SINGLE: tuple[tuple[str, str, Read], ...] = (
     ("rmqcluster_queues_stuck",
      "Queues that have a leader and confirm nothing; reported by the lease holder.", _as_lease_holder(_stalled)),
     ("rmqcluster_backup_age_seconds",
-     "Since the last backup or remote restore point; reported by the lease holder.", _as_lease_holder(_backup_age)),
+     "Since the last backup or remote restore point; reported by the lease holder.", _backup_age),
 )
 # Metrics from the report on the workload's warnings. The third column has the names of the labels.
 OF_WORKLOAD: tuple[tuple[str, str, tuple[str, ...], Callable[[WorkloadReport | None], Samples]], ...] = (

@@ -66,6 +66,7 @@ from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.differences import MemberFiles, member_files
 from rmqcluster.cluster.core.records import Identity, Snapshot
 from rmqcluster.cluster.core.task_health import TaskHealth
+from rmqcluster.cluster.store import backup_records
 from rmqcluster.cluster.store import client as store_client
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
@@ -282,6 +283,7 @@ def _run(site: Site, python: Interpreter) -> int:
     # The provisioner is the agent's `Commands` port, through which it runs all its commands on the broker.
     parts = Parts(store, worker, prober, volume, broker, provisioner, long_acts, site.journal, time)
     agent = Agent(_identity(site, provisioner), policy, parts)
+    agent.parse_backups = backup_records.parse
     agent.follow_installation = InstallationWatch(find_installed, scripts, broker, ctl, site.journal).follow
     provisioner.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
     provisioner.on_deleted_queues = partial(report_deleted_queues, settings.node, site.journal, worker.submit)

@@ -13,7 +13,6 @@ from rmqcluster.broker.replicas.commands import PACED_SECONDS, Replicas
 from rmqcluster.broker.replicas.recovery import Recovery
 from rmqcluster.cluster.core.queues.facts import MemberDisk, Move, QueueFacts, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
-from rmqcluster.cluster.core.risks import BackupFacts
 from rmqcluster.errors import CommandFailed
 
 A, B, C = "rabbit@a", "rabbit@b", "rabbit@c"
@@ -341,8 +340,7 @@ def test_an_answer_is_read_once_per_queue() -> None:
     facts = replace(facts, behind=frozenset({(B, 4)}), unresponsive=frozenset({B}))
     assert read.plugin_data == PluginData(unread=both)
     assert read.repair_tries is None  # no broker has reported any
-    assert read.backups == BackupFacts()
-    assert replace(read, plugin_data=PluginData(), repair_tries={}, backups=None) == QueueReport(
+    assert replace(read, plugin_data=PluginData(), repair_tries={}) == QueueReport(
         (facts,), both, frozenset({A}), frozenset({B}), {f"disk {A}": (5, 1.5)}, provisioned=("s", made)
     )
 

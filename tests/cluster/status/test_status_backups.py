@@ -6,12 +6,11 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.broker.replicas import backup_records
 from rmqcluster.cluster.core.points import Gap, GapKind, LastPoint, Obstacle, ObstacleKind, PointsRecord
 from rmqcluster.cluster.core.risks import BackupFacts, RiskKind
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.status.text import status_text
-from rmqcluster.cluster.store import codec, fields
+from rmqcluster.cluster.store import backup_records, codec, fields
 from rmqcluster.supervisor.api.metrics import metrics_text
 from rmqcluster.supervisor.notify import messages
 from tests.support.builders.status_builder import ALL, coordinator, status

@@ -20,7 +20,6 @@ from rmqcluster.cluster.core.queues.migration import MigrationFacts
 from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, WORK_STEP, DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.temporary import StrandedQueues
-from rmqcluster.cluster.core.risks import BackupFacts
 
 METADATA_STORE = "the metadata store"  # stands for Mnesia or Khepri in a list of queues' labels
 LASTING_SECONDS = 60.0  # how long evidence must last before anything destructive is advised
@@ -180,7 +179,7 @@ class QueueReport:
     other_leftovers: tuple[str, ...] = ()  # leftovers of the kinds that `provision --prune` does not remove
     drift: tuple[str, ...] = ()  # rows that differ from the definitions, and wait for the operator
     needs_provisioning: bool = False  # an exchange or a binding is missing, or the cluster's record is out of date
-    backups: BackupFacts | None = None
+    backup_records: tuple[str, str] = ("", "")  # those of the last manual backup and of the backup service, as JSON
     migration: MigrationFacts | None = None
     plugin_data: PluginData = field(default_factory=PluginData)
     disks: Mapping[str, MemberDisk] = field(default_factory=dict)  # by member, if it was measured and answered
