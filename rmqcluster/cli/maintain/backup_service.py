@@ -3,7 +3,7 @@
 import os
 import secrets
 import signal
-import time
+import threading
 from contextlib import closing, suppress
 from functools import partial
 
@@ -24,7 +24,7 @@ from rmqcluster.operate.backup.service.access import BrokerAccess
 from rmqcluster.operate.backup.service.loop import BackupService
 from rmqcluster.operate.backup.service.maker import PointMaker
 from rmqcluster.operate.backup.service.settings import read_settings
-from rmqcluster.operate.backup.service.turn import Turn
+from rmqcluster.operate.backup.service.turn import InstanceTurn
 from rmqcluster.operate.broker_choice import members_cookie
 from rmqcluster.operate.session import Session
 
@@ -47,7 +47,7 @@ def backup_service(of_demo: bool) -> int:
     if not of_demo:  # The demo finds its processes by their environment, which this would hide.
         confine()
     new_maker = partial(PointMaker, settings, access, _demo_database if of_demo else _configured_database)
-    turn = Turn(settings.host, secrets.token_hex(16), settings.every_seconds)
+    turn = InstanceTurn(settings.host, secrets.token_hex(16), settings.every_seconds)
     with closing(BackupService(settings, access, turn, new_maker)) as service:
         _run(service)
     return ExitCode.OK
@@ -70,7 +70,7 @@ def _run(service: BackupService) -> None:
         while is_running:
             seconds = service.step()
             _reap_orphans()
-            time.sleep(seconds if is_running else 0)
+            threading.Event().wait(seconds if is_running else 0)
 
 
 def _reap_orphans() -> None:

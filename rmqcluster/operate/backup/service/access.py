@@ -4,14 +4,14 @@ Each connection reads the settings again, so a changed secret or a new member ne
 """
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from typing import Any
 
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.broker.erlang import as_json, function, json_call
 from rmqcluster.cluster.core.points import POINTS_PARAMETER, RENEW_SECONDS, PointsRecord
 from rmqcluster.cluster.store import codec, fields
-from rmqcluster.errors import BrokerUnavailable, CommandFailed, RmqclusterError
+from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 from rmqcluster.operate.backup.connection import Brokers
 from rmqcluster.operate.broker_choice import (
     evaluator,
@@ -42,7 +42,7 @@ class BrokerAccess:
             self.session = self._new_session()
             # The broker of the last connection comes last, since it may be the reason why that has ended.
             nodes = sorted(own_first(self.session), key=lambda node: node == self._last_node)
-            self._brokers = first_answer(nodes, self._connected, if_none=_NO_BROKER)
+            self._brokers = first_answer(nodes, self._connected, if_none=_NO_BROKER, passed_over=RmqclusterError)
         return self._brokers
 
     def disconnect(self) -> None:
@@ -76,17 +76,12 @@ class BrokerAccess:
         return first_answer(nodes, on, if_none=_NO_BROKER, passed_over=RmqclusterError)
 
     def _connected(self, node: str) -> Brokers:
-        brokers = Brokers(self.session)
-        try:
+        with ExitStack() as on_failure:
+            brokers = on_failure.enter_context(closing(Brokers(self.session)))
             brokers.connect(node)
             if brokers.evaluate(_HAS_MAJORITY) is not True:
                 raise BrokerUnavailable(f"{node} does not run, or sees no majority of the members")
-        except CommandFailed as error:
-            brokers.close()
-            raise BrokerUnavailable(f"{node}: {error}") from error
-        except BaseException:
-            brokers.close()
-            raise
+            on_failure.pop_all()
         self._last_node = node
         return brokers
 

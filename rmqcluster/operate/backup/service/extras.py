@@ -6,7 +6,6 @@ from pathlib import Path
 from rmqcluster.base.amounts import quantity
 from rmqcluster.cluster.core.points import Gap, GapKind
 from rmqcluster.deploy.backups.keys import AGE_HEADER
-from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate.backup.points.blob import Blob
 from rmqcluster.operate.backup.points.draft import Draft
 from rmqcluster.operate.backup.points.tasks import HeldTasks
@@ -20,12 +19,12 @@ def task_database(database: Database, draft: Draft, *, is_expected: bool) -> tup
 
     Only errors of the draft are raised.
     """
-    failures: list[RmqclusterError] = []
+    failures: list[Exception] = []
 
     def store(data: bytes) -> Blob:
         try:
             return draft.store(data)
-        except RmqclusterError as error:
+        except Exception as error:
             failures.append(error)
             raise
 
@@ -34,7 +33,7 @@ def task_database(database: Database, draft: Draft, *, is_expected: bool) -> tup
         if (address := database()) is None:
             return None, [Gap(GapKind.TASKS_OFF)] if is_expected else []
         tasks = _saved(address, previous, store)
-    except (RmqclusterError, ImportError) as error:
+    except Exception as error:  # Nothing about that database may cost the messages their point.
         if failures:
             raise
         return None, [Gap(GapKind.TASKS, detail(error))]
@@ -46,14 +45,9 @@ def task_database(database: Database, draft: Draft, *, is_expected: bool) -> tup
 
 def _saved(address: str, previous: HeldTasks | None, store: Callable[[bytes], Blob]) -> HeldTasks | None:
     """Call `save_tasks`. psycopg is loaded only for a cluster that has tasks."""
-    import psycopg
-
     from rmqcluster.operate.backup.points.task_saving import save_tasks
 
-    try:
-        return save_tasks(address, previous, store)
-    except psycopg.Error as error:
-        raise RmqclusterError(f"PostgreSQL has refused: {error}") from error
+    return save_tasks(address, previous, store)
 
 
 def sealed_directory(file: Path | None) -> tuple[bytes | None, list[Gap]]:

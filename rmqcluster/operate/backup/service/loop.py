@@ -18,7 +18,7 @@ from rmqcluster.operate.backup.service.access import BrokerAccess
 from rmqcluster.operate.backup.service.maker import Made, Obstructed, PointMaker
 from rmqcluster.operate.backup.service.rules import detail
 from rmqcluster.operate.backup.service.settings import BackupServiceSettings
-from rmqcluster.operate.backup.service.turn import Turn, TurnLost
+from rmqcluster.operate.backup.service.turn import InstanceTurn, TurnLost
 
 POLL_SECONDS = 10.0  # between a standby's looks at the record
 RETRY_SECONDS = 10.0  # after a failure that has cost little
@@ -36,7 +36,7 @@ class BackupService:
         self,
         settings: BackupServiceSettings,
         access: BrokerAccess,
-        turn: Turn,
+        turn: InstanceTurn,
         new_maker: Callable[[], PointMaker],
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:

@@ -26,7 +26,7 @@ class TurnLost(RmqclusterError):
     """Another instance works, or the record was removed."""
 
 
-class Turn:
+class InstanceTurn:
     """One instance's view of the record. `renew` may be called from any thread."""
 
     def __init__(

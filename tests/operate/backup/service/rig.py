@@ -17,7 +17,7 @@ from rmqcluster.operate.backup.points.repository import Repository
 from rmqcluster.operate.backup.service import definitions, maker
 from rmqcluster.operate.backup.service.loop import BackupService
 from rmqcluster.operate.backup.service.settings import BackupServiceSettings
-from rmqcluster.operate.backup.service.turn import Turn
+from rmqcluster.operate.backup.service.turn import InstanceTurn
 from tests.support.points import START
 
 EVERY_SECONDS = 60
@@ -58,7 +58,7 @@ class World:
         self._started += 1
         settings = replace(self.settings, host=host, **changes)
         access = Access(self)
-        turn = Turn(host, f"i{self._started}", settings.every_seconds, lambda: self.now, self._unix_seconds)
+        turn = InstanceTurn(host, f"i{self._started}", settings.every_seconds, lambda: self.now, self._unix_seconds)
 
         def new_maker():
             return maker.PointMaker(settings, access, lambda: self.database())
