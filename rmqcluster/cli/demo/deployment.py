@@ -25,10 +25,26 @@ from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.cluster.status.warnings import summary_line
-from rmqcluster.deploy.demo import acts, change, layout, passed_on, proxy, rabbitmq, state, tasks, tls, upgrade, watch
+from rmqcluster.deploy.backups.destination import Destination
+from rmqcluster.deploy.demo import (
+    acts,
+    backups,
+    change,
+    layout,
+    passed_on,
+    proxy,
+    rabbitmq,
+    state,
+    tasks,
+    tls,
+    upgrade,
+    watch,
+)
 from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.state import HOST, DemoState
 from rmqcluster.errors import ExitCode, WrongArgument
+from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
+from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.local import DemoTarget
 
 NAME = "demo"  # what has to be typed to confirm `clean`
@@ -37,6 +53,8 @@ HEALTHY_SECONDS = 30.0  # how long to wait for a healthy cluster before its stat
 
 class Demo(LocalDeployment[DemoTarget]):
     """A real cluster with Redis on this machine, without containers."""
+
+    encrypts_backup_files = False  # `clean` deletes the key, and a file has to outlive that.
 
     def advice(self, command: str) -> str:
         return {
@@ -49,6 +67,16 @@ class Demo(LocalDeployment[DemoTarget]):
 
     def member_names(self) -> list[str]:
         return list(self.target.session.brokers)
+
+    def key_directory(self) -> Path:
+        return self.target.directory
+
+    def backup_destination(self) -> Destination | None:
+        return backups.destination(state.load(self.target.directory))
+
+    def point_storages(self) -> list[ReadableStorage]:
+        volume = backups.volume(state.load(self.target.directory))
+        return [DirectoryStorage(volume)] if volume.exists() else []
 
     def directory_for_init(self, typed: Path | None) -> Path:
         raise self.refusal()
@@ -165,7 +193,8 @@ def requested(
         raise WrongArgument(f"--quorum-vhosts: give {allowed}") from None
     with_tasks = _tasks_variable() if tasks is None else tasks
     settings = passed_on.requested(os.environ)
-    return DemoRequest(size, rabbitmq, with_tasks, tls=tls_mode, quorum_vhosts=vhost_list, settings=settings)
+    request = DemoRequest(size, rabbitmq, with_tasks, tls=tls_mode, quorum_vhosts=vhost_list, settings=settings)
+    return replace(request, backup_settings=backups.requested(os.environ))
 
 
 def _tasks_variable() -> bool | None:
@@ -208,6 +237,7 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
                     mode=mode,
                     quorum_vhosts=request.quorum_vhosts,
                     settings=request.settings,
+                    backup_settings=change.first_backup_settings(request),
                 )
         demo_state = state.load(demo_path)
     _settle(demo_state)
@@ -250,6 +280,7 @@ def _addresses(demo_state: DemoState) -> list[str]:
         return lines
     remark = "" if proxy.is_installed() else " to the first member (to fail over, install haproxy and repeat `up`)"
     lines += app.access(demo_state).paragraphs(remark)
+    lines += backups.closing_lines(demo_state)
     lines.append(f"See what happens when a member dies:  {DemoCommand(f'kill {min(2, demo_state.size)}')}")
     if tasks.are_wanted(demo_state):
         lines.append(f"Run your functions:  {DemoCommand('app MODULE')}")

@@ -81,7 +81,7 @@ def _member(demo: DemoState, name: str) -> NodeState:
 
     Raises WrongArgument for an unknown name, and OperationRefused for a service whose lines cannot be merged by time.
     """
-    service_logs = {"redis": "redis/redis.log", "proxy": "proxy/haproxy.log"} | {
+    service_logs = {"redis": "redis/redis.log", "proxy": "proxy/haproxy.log", "backup": "backup.log"} | {
         task: f"{task}.log" for task in demo.tasks
     }
     if name in service_logs:

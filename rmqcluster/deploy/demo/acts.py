@@ -24,6 +24,7 @@ from rmqcluster.broker.node.unclean_stop import UncleanMark, killed_in_words
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.deploy.demo import (
+    backups,
     layout,
     node,
     passed_on,
@@ -91,10 +92,12 @@ def up(
     mode: TlsMode = TlsMode.OFF,
     quorum_vhosts: str | None = None,
     settings: passed_on.Values | None = None,
+    backup_settings: backups.Values | None = None,
 ) -> DemoState:
     """Create and start a new demo, and wait until all members serve.
 
     Then start the proxy if HAProxy is installed, and `with_tasks` also PostgreSQL, the scheduler and the workers.
+    The backup service comes last, if `backup_settings` ask for it.
     `choice` selects the RabbitMQ as in `rabbitmq.choose`, and None means the installed one. Without `quorum_vhosts`,
     quorum is the default type in all virtual hosts, unless that RabbitMQ is too old for it.
 
@@ -110,6 +113,7 @@ def up(
     demo = setups.pinned(replace(demo, quorum_vhosts=quorum_vhosts), owner)
     for holder in (None, *demo.nodes):  # None stands for the demo's wanted settings
         passed_on.write(demo.settings_directory(holder), {**passed_on.OF_NEW_DEMO, **(settings or {})}, owner)
+    backups.store(demo, backup_settings or {})
     demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
     for warning in rabbitmq.warnings(scripts.version, demo.size):
@@ -118,7 +122,9 @@ def up(
     watch.await_members(demo, [member.number for member in demo.nodes], say, READY_SECONDS)
     if proxy.is_installed():
         demo = proxy.start(demo, owner)
-    return tasks.start(demo, owner, say) if with_tasks else demo
+    if with_tasks:
+        demo = tasks.start(demo, owner, say)
+    return backups.start(demo) if backups.companions(demo, backups.stored(demo)) else demo
 
 
 def is_running(demo: DemoState) -> bool:
@@ -273,6 +279,7 @@ def down(link: Path, say: Say) -> None:
 def stop(link: Path, say: Say) -> None:
     """Stop everything but keep the data, so that `up` can start it again. Raises OperationRefused without a demo."""
     demo = state.load(link)
+    backups.stop(demo)  # first, so that the last point does not lack the task database
     tasks.stop(demo, say)
     running_members = [member for member in demo.nodes if member.is_up]
     stop_everything(demo, say, node.STOP_SECONDS)
@@ -284,10 +291,11 @@ def stop(link: Path, say: Say) -> None:
 def stop_everything(demo: DemoState, say: Say, member_seconds: float = STOP_SECONDS + 4) -> None:
     """End all of the demo's processes. Raises CommandFailed if one survives SIGKILL.
 
-    The services for tasks stop first, and then the supervisors, which shut their brokers down. What is left of the
-    members follows, then the proxy, and finally epmd and Redis. The default for `member_seconds` suits a demo
-    whose data is about to be deleted.
+    The backup service and those for tasks stop first, and then the supervisors, which shut their brokers down. What is
+    left of the members follows, then the proxy, and finally epmd and Redis. The default for `member_seconds` suits a
+    demo whose data is about to be deleted.
     """
+    backups.stop(demo)
     proc.end(tasks.development_workers(demo) + tasks.processes(demo), term_seconds=STOP_SECONDS)
     supervisors = [member.supervisor for member in demo.nodes if member.supervisor is not None and member.is_up]
     proc.send(supervisors, signal.SIGTERM)

@@ -21,8 +21,10 @@ from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.conf import validation
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core import versions
+from rmqcluster.deploy.backups.service_setup import is_wanted
 from rmqcluster.deploy.demo import (
     acts,
+    backups,
     layout,
     node,
     passed_on,
@@ -63,6 +65,7 @@ class DemoRequest:
     quorum_vhosts: str | None = None  # "" for none
     remove_leftovers: bool = False
     settings: passed_on.Values = field(default_factory=dict, repr=False)
+    backup_settings: backups.Values | None = field(default=None, repr=False)  # None unless the command is `up`
 
 
 def first_plan(request: DemoRequest) -> RolloutPlan:
@@ -73,9 +76,15 @@ def first_plan(request: DemoRequest) -> RolloutPlan:
     groups = [(*SERVICES, *list(NUMBERS)[:size])]
     groups += [(proxy.NAME,)] if proxy.is_installed() else []
     groups += [(TASKS,)] if request.tasks else []
+    groups += [(backups.NAME,)] if is_wanted(first_backup_settings(request)) else []
     steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in groups)
     with_tls = "" if request.tls in (None, TlsMode.OFF) else f" and TLS {request.tls}"
     return RolloutPlan((f"a new demo of {size} nodes, with --rabbitmq {choice}{with_tls}",), steps)
+
+
+def first_backup_settings(request: DemoRequest) -> backups.Values:
+    """Return the backup service's settings for a new demo. Raises ConfigurationError."""
+    return backups.wanted(backups.OF_NEW_DEMO, request.backup_settings or {})
 
 
 def planned(
@@ -100,6 +109,7 @@ def planned(
         wanted,
         quorum_vhosts=demo.quorum_vhosts if request.quorum_vhosts is None else request.quorum_vhosts,
         settings={**passed_on.read(demo.settings_directory()), **request.settings},
+        backup_settings=backups.wanted(backups.stored(demo), request.backup_settings or {}),
     )
     checks = checked(demo, wanted)
     if say and not checks.refusals:
@@ -108,7 +118,9 @@ def planned(
     plan = with_consent(Observer(demo_platform, remove_leftovers=request.remove_leftovers).plan(), demo, wanted)
     plan = replace(plan, refusals=checks.refusals + plan.refusals, warnings=checks.warnings + plan.warnings)
     ca_notice = tls.new_authority_notice(demo) if renew else ()
-    return demo_platform, replace(plan, afterwards=(*plan.afterwards, *ca_notice, *tls.remaining(request.tls, mode)))
+    offers = () if request.backup_settings is None else backups.offers(wanted.backup_settings)
+    afterwards = (*plan.afterwards, *ca_notice, *tls.remaining(request.tls, mode), *offers)
+    return demo_platform, replace(plan, afterwards=afterwards)
 
 
 def ordered_restart(target: DemoPlatform) -> RolloutPlan:

@@ -8,6 +8,7 @@ Its main entries are:
     DIR/tls/         ca.pem for clients, and each server's certificate with its key
     DIR/redis/       Redis' log, and its configuration, which has mode 0600 because it contains the password
     DIR/epmd.log
+    DIR/backup/      the backup service's settings, and its restore points; their keys are DIR/backup*.key
     DIR/app/         the user's project: all tasks may read REVISION/code and packages-…, only workers REVISION/secrets
     DIR/rabbitmq.conf, DIR/definitions.json, DIR/enabled_plugins   for the user to edit; `up` rolls them out
     DIR/nodeN/       the home of one broker, with mnesia/, conf.d/, log/ and enabled_plugins

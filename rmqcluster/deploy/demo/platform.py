@@ -31,6 +31,7 @@ from rmqcluster.deploy.demo import (
     acts,
     app_definitions,
     applications,
+    backups,
     layout,
     node,
     passed_on,
@@ -92,6 +93,7 @@ class WantedDemo:
     renew: bool = False  # issue new certificates
     quorum_vhosts: str = ""
     settings: passed_on.Values = field(default_factory=dict, repr=False)
+    backup_settings: backups.Values = field(default_factory=dict, repr=False)
 
 
 class DemoPlatform:
@@ -148,6 +150,7 @@ class DemoPlatform:
                 quorum_vhosts=wanted.quorum_vhosts,
             )
             passed_on.write(demo.settings_directory(), wanted.settings, self._owner)
+            backups.store(demo, wanted.backup_settings)
             if wanted.tls is not TlsMode.OFF:
                 if wanted.renew:
                     demo = tls.with_expiry_recorded(demo)
@@ -166,6 +169,7 @@ class DemoPlatform:
         if self._wanted:
             self.remove([name for name, number in NUMBERS.items() if number > self._wanted.size])
             end_rotation(self)
+            backups.refresh(self.demo)
 
     def observe(self) -> Deployment:
         """Report what runs now, and how that differs from what is wanted."""
@@ -255,6 +259,8 @@ class DemoPlatform:
             self.demo = proxy.start(self.demo, self._owner)
         if TASKS in names:
             self._deploy_tasks()
+        if backups.NAME in names:
+            self.demo = backups.start(self.demo)
 
     def install(self, credential: str) -> None:
         """Make the running brokers, Redis or PostgreSQL accept the new value of this secret."""
@@ -273,7 +279,7 @@ class DemoPlatform:
         self._restart(member.number, member.previous or setups.of_node(self.demo, member))
 
     def remove(self, names: Sequence[str]) -> None:
-        """Stop these members, or the services for tasks. A removed member keeps its ports and its data."""
+        """Stop these members or services. A removed member keeps its ports and its data."""
         for member in filter(None, (self._node(name) for name in names if name in NUMBERS)):
             node.stop(self.demo, member.number)
             self._started.pop(member.number, None)
@@ -283,6 +289,8 @@ class DemoPlatform:
             )
         if TASKS in names:
             tasks.stop(self.demo, self.say)
+        if backups.NAME in names:
+            self._keep(backups.remove(self.demo))
 
     def _takes_renewal(self, member: NodeState) -> bool:
         """Tell whether this member runs with an earlier certificate, and can take the new one without a restart."""
@@ -516,7 +524,7 @@ class DemoPlatform:
             companions.append(Companion(TASKS, tuple(outdated)))
         elif not wanted.tasks and any(service.is_up for service in demo.tasks.values()):
             companions.append(Companion(TASKS, ("no longer wanted",), wanted=False))
-        return tuple(companions)
+        return (*companions, *backups.companions(demo, wanted.backup_settings))
 
 
 def disk_of(demo: DemoState, one: NodeState) -> Disk | None:

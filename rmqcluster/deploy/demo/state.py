@@ -110,7 +110,7 @@ class NodeState:
 
 @dataclass(frozen=True, slots=True)
 class ServiceState:
-    """The port and process of Redis, epmd, PostgreSQL, a scheduler or a worker. The last two have the port 0."""
+    """The port and process of Redis, epmd, PostgreSQL, or another service, whose port is 0."""
 
     port: int
     process: ProcessId | None = None
@@ -170,6 +170,7 @@ class DemoState:
     development_worker: ProcessId | None = None  # while this process runs, it replaces the demo's workers
     proxy: ProcessId | None = None  # the HAProxy that was started last
     proxy_ports: Mapping[str, int] = field(default_factory=dict)  # by the name of its listener
+    backup: ServiceState | None = None  # the shell that restarts the backup service; None unless that is deployed
 
     @property
     def tls_in_use(self) -> TlsMode:
@@ -382,6 +383,7 @@ def _parse(record: Any) -> DemoState:
         optional_fields["app"] = DemoApp(tuple(app["modules"]), *app_fields)
     optional_fields |= {name: _tls_use(record.get(name)) for name in ("redis_tls", "tasks_tls")}
     optional_fields |= {name: ProcessId(**record[name]) for name in ("development_worker", "proxy") if record.get(name)}
+    optional_fields["backup"] = record.get("backup") and _part(ServiceState, record["backup"], "process")
     optional_fields["proxy_ports"] = record.get("proxy_ports", {})
     optional_fields["tls"] = TlsMode(record.get("tls", TlsMode.OFF))
     optional_fields["removed"] = tuple(map(_node, record.get("removed", ())))

@@ -31,7 +31,7 @@ class TypedDemo:
         self.environment = {
             name: value for name, value in os.environ.items() if name not in ("RABBITMQ", "TASKS", "TLS")
         }
-        self.environment |= {layout.DIRECTORY_VARIABLE: str(self.directory), "PYTHONUNBUFFERED": "1"}
+        self.environment |= {layout.DIRECTORY_VARIABLE: str(self.directory), "PYTHONUNBUFFERED": "1", "BACKUP": "0"}
 
     @property
     def state(self):
