@@ -212,6 +212,7 @@ MAY_USE_SUBPROCESS = {
     *("deploy/hosts/ssh.py", "operate/backup/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
     "operate/backup/points/piped.py",  # likewise, and kept open between calls
     "deploy/hosts/data_move.py",  # a program that the agent's later requests ask about
+    "operate/backup/throw_away_broker.py",  # a program that ends when its pipe closes
     "broker/node/relay.py",  # a conversation over a socket
     "deploy/hosts/login_shell.py",  # a filter between pipes, which imports nothing of ours
 }

@@ -151,7 +151,7 @@ class Consumer:
         def work() -> None:
             try:
                 self._work(function, backoff or self._backoff)
-            except BaseException as error:
+            except (Exception, SystemExit, KeyboardInterrupt) as error:
                 errors.append(error)
 
         # Unlike a pool's threads, these are daemons if the caller's is, so that they let its process end.

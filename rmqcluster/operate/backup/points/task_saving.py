@@ -8,12 +8,10 @@ import zlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 
-from psycopg import sql
-
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.archive import Dumped
 from rmqcluster.operate.backup.blob import Blob
-from rmqcluster.operate.backup.points.tasks import HeldTasks, Stretch
+from rmqcluster.operate.backup.points.tasks import HeldTasks, Stretch, identifiers
 from rmqcluster.tasks.migrations.first_tables import REVISION
 from rmqcluster.tasks.storage.database import Connection, dial, translated
 from rmqcluster.tasks.storage.schema import TABLES
@@ -38,7 +36,7 @@ _FINGERPRINTS = """select first_page, held.* from generate_series(0, {pages}, {s
         select count(*) as count, sum(hashtidextended(ctid, xmin::text::bigint))::text as versions from {table}
         where ctid >= format('(%s,0)', first_page)::tid and ctid < format('(%s,0)', first_page + {step})::tid) as held
     where held.count > 0"""
-_ROWS = "copy (select {columns} from {table} where ctid >= {first}::tid and ctid < {end}::tid) to stdout"
+_ROWS = "copy (select {columns} from {table} where ctid >= '({first},0)' and ctid < '({end},0)') to stdout"
 Store = Callable[[bytes], Blob]
 
 
@@ -47,15 +45,14 @@ def save_tasks(where: str, previous: HeldTasks | None, store: Store) -> HeldTask
 
     `where` is the database's address. Raises DatabaseUnavailable, CommandFailed, and whatever `store` raises.
     """
-    with closing(dial(where, "rmqcluster restore points")) as connection, translated():
+    with closing(dial(where, "rmqcluster-points")) as connection, translated():
         connection.execute(_SESSION)
         tables = [row.name for row in connection.execute(_PRESENT, (list(TABLES),))]
         if "task" not in tables:
             return None
         with connection.transaction():
             # Before the snapshot begins, or tables that a restore has just replaced would look empty.
-            names = sql.SQL(", ").join(map(sql.Identifier, tables))
-            connection.execute(sql.SQL("lock table {} in access share mode").format(names))
+            connection.execute(f"lock table {identifiers(tables)} in access share mode")
             return _Snapshot(connection, previous, store).save(tables)
 
 
@@ -78,7 +75,7 @@ class _Snapshot:
         for table in tables:
             [layout] = execute(_LAYOUT, (table,)).fetchall()
             columns[table] = layout.columns
-            query = sql.SQL(_FINGERPRINTS).format(table=sql.Identifier(table), pages=layout.pages, step=STRETCH_PAGES)
+            query = _FINGERPRINTS.format(table=table, pages=layout.pages, step=STRETCH_PAGES)
             for row in execute(query).fetchall():
                 fingerprint = _digest(f"{layout.origin} {layout.columns} {row.count} {row.versions}".encode())
                 stretches.append(self._stretch(table, layout.columns, row.first_page, fingerprint))
@@ -102,11 +99,8 @@ class _Snapshot:
 
     def _parts(self, table: str, columns: Sequence[str], first_page: int) -> Iterator[bytes]:
         """Yield a stretch's rows in parts of about PART_BYTES. No row is split, so parts load in any order."""
-        query = sql.SQL(_ROWS).format(
-            columns=sql.SQL(", ").join(map(sql.Identifier, columns)),
-            table=sql.Identifier(table),
-            first=f"({first_page},0)",
-            end=f"({first_page + STRETCH_PAGES},0)",
+        query = _ROWS.format(
+            columns=identifiers(columns), table=table, first=first_page, end=first_page + STRETCH_PAGES
         )
         part = bytearray()
         with self._connection.cursor() as cursor, cursor.copy(query) as rows:

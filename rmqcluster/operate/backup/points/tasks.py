@@ -35,6 +35,11 @@ _CONTINUE_NUMBERS = "".join(
 )
 
 
+def identifiers(names: Sequence[str]) -> str:
+    """Return the names as a list in SQL, each in quotes."""
+    return ", ".join('"{}"'.format(name.replace('"', '""')) for name in names)
+
+
 class Stretch(NamedTuple):
     """The rows in some adjacent pages of a table."""
 
@@ -86,8 +91,7 @@ class HeldTasks:
         """Yield the script for psql that `TaskDatabase.load` takes. Raises CommandFailed if a blob is no rows."""
         yield _EMPTY_TABLES.encode()
         for table in filter(self.columns.__contains__, TABLES):  # in an order that suits their foreign keys
-            names = ", ".join('"{}"'.format(name.replace('"', '""')) for name in self.columns[table])
-            yield f"copy {table} ({names}) from stdin;\n".encode()
+            yield f"copy {table} ({identifiers(self.columns[table])}) from stdin;\n".encode()
             for blob in sorted(blob for held in self.stretches if held.table == table for _, blob in held.parts):
                 try:
                     yield zlib.decompress(read(blob))
