@@ -27,7 +27,7 @@ PADDING = bytes(4000)
 
 def documented(verb):
     """The arguments of the section's first command with this verb, with a directory beside the cluster's."""
-    section = PAGE.read_text().partition("## All hosts are lost")[2]
+    section = PAGE.read_text().partition("### Into a new cluster")[2]
     line = re.search(rf"(?m)^ *rmqcluster ({verb} [^#\n]*)", section)[1]
     return line.replace("/backups/shop", "../backups").split()
 

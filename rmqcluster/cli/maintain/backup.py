@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from rmqcluster.cli.deployment import AnyDeployment
-from rmqcluster.cli.maintain.backup_site import KEY, QUEUES, VHOST, keys_of, points_of, site_of
+from rmqcluster.cli.maintain.backup_site import FROM, KEY, QUEUES, VHOST, keys_of, points_of, site_of
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, is_terminal, waiting_for, warn
 from rmqcluster.deploy.backups.keys import Keys
@@ -46,6 +46,7 @@ LIST = "list"
 )
 @QUEUES
 @VHOST
+@FROM
 @KEY
 @json_option
 @deployment_options()
@@ -59,6 +60,7 @@ def backup(
     queues: tuple[str, ...] = (),
     vhost: str | None = None,
     key_file: Path | None = None,
+    address: str | None = None,
 ) -> int:
     """Write accounts, definitions, the task database and the waiting messages to FILE, or list the restore points.
 
@@ -72,7 +74,9 @@ def backup(
     if name == LIST and keep is None:
         if only is not None or messages is not None:
             raise click.UsageError("`backup list` takes neither --only nor --messages. For a file, write ./list")
-        return _list_points(deployment, keys_of(deployment, key_file), choice, as_json=as_json)
+        return _list_points(deployment, keys_of(deployment, key_file), address, choice, as_json=as_json)
+    if address is not None:
+        raise click.UsageError("--from is only for `backup list`")
     file = Path(name)
     with_messages = only is None if messages is None else messages
     if not with_messages and not choice.is_everything:
@@ -88,9 +92,11 @@ def backup(
     return code
 
 
-def _list_points(deployment: AnyDeployment, keys: Keys | None, choice: QueueChoice, *, as_json: bool) -> int:
+def _list_points(
+    deployment: AnyDeployment, keys: Keys | None, address: str | None, choice: QueueChoice, *, as_json: bool
+) -> int:
     """Print the restore points. The exit code is DEGRADED if there is none, or if some could not be read."""
-    with points_of(deployment, keys) as found:
+    with points_of(deployment, keys, address) as found:
         queues = None if choice.is_everything else found.queues(choice)
     if queues:
         choice.among({queue.key for saved in queues.values() for queue in saved}, "the restore points")

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from rmqcluster.cli.deployment import ClusterDeployment
-from rmqcluster.cli.maintain import restore
+from rmqcluster.cli.maintain import wanted_backup
 from rmqcluster.cluster.core.points import Gap, GapKind
 from rmqcluster.deploy.backups.keys import Keys
 from rmqcluster.errors import CommandFailed, ExitCode
@@ -36,7 +36,7 @@ class ShopWithPoints(Shop):
         self.indexes = {}
         monkeypatch.setattr(ClusterDeployment, "backup_keys", lambda _: Keys(KEY))
         monkeypatch.setattr(ClusterDeployment, "point_storages", lambda _: self.storages)
-        monkeypatch.setattr(restore, "datetime", SimpleNamespace(now=lambda _: self.now))
+        monkeypatch.setattr(wanted_backup, "datetime", SimpleNamespace(now=lambda _: self.now))
 
     def point(self, host=0, pins=(), gaps=(), seconds=60):
         """Make a point, and then let time pass."""
@@ -222,6 +222,18 @@ def test_a_host_that_is_away_is_named_and_hides_only_its_own_points(run, queues)
     assert "mq2 does not answer" in run(*UNDO, "--plan")[1]
     queues.storages[0].before = away
     assert run("backup", "list")[0] == ExitCode.UNREACHABLE
+
+
+def test_the_points_at_another_address_are_listed_instead(run, queues, tmp_path):
+    queues.point()
+    for name, content in queues.storages[0].objects.items():
+        (tmp_path / "copy" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "copy" / name).write_bytes(content)
+
+    listed = json.loads(run("backup", "list", "--from", "copy", "--json")[1])["points"]
+
+    assert [point["place"] for point in listed] == [str(tmp_path / "copy")]
+    assert run("backup", "b.zip", "--from", "copy")[0] == ExitCode.USAGE
 
 
 def test_an_interrupted_restore_names_its_point(run, queues, monkeypatch):
