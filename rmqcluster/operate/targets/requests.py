@@ -120,7 +120,7 @@ class _RequestKind:
 
 _KINDS: Mapping[type, _RequestKind] = {
     BackupRequest: _RequestKind("backup", _backup),
-    BackupMessagesRequest: _RequestKind("backup messages", message_requests.answer),
+    BackupMessagesRequest: _RequestKind("messages of a backup", message_requests.answer),
     ContentsRequest: _RequestKind("contents", _contents),
     DrainingTasksRequest: _RequestKind(DrainingTasksRequest.KIND, _draining_tasks),
     MessageRequest: _RequestKind("messages", messages.answer),
