@@ -51,4 +51,5 @@ def _loss(row: Mapping[str, Any]) -> QueueLoss:
         messages=row["messages"],
         account=row["account"],
         node=row["node"],
+        is_classic=row["is_classic"],
     )

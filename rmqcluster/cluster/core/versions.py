@@ -35,6 +35,7 @@ _RUNS_UP_TO: dict[str, Series] = {
     "finding the replicas of deleted queues": NEWEST,
     "choosing classic for queues that cannot be quorum queues": NEWEST,
     "checking an upgrade's requirements": NEWEST,
+    "recording purges and deletions of queues": NEWEST,
     "backing up and restoring messages": NEWEST,
     "moving messages inside the broker": NEWEST,
     "converting queues": NEWEST_FENCED,
@@ -118,6 +119,12 @@ def can_run_janitor(version: str | None) -> bool:
     """
     own_series = series(version)
     return version is not None and own_series is not None and own_series <= NEWEST and not is_older(version, "4.2.3")
+
+
+def can_detect_purges(version: str | None) -> bool:
+    """Tell whether the functions that purge and delete a queue are known in this version."""
+    own_series = series(version)
+    return own_series is not None and own_series <= NEWEST
 
 
 def may_confirm_early(version: str) -> bool:

@@ -87,8 +87,12 @@ keep_tracing() ->
 trace(Module, Name, Arguments, Conditions, Actions) ->
     Function = {Module, Name, length(Arguments)},
     code:ensure_loaded(Module) =:= {module, Module}
-        andalso lists:member(erlang:trace_info(Function, meta), [{meta, false}, {meta, []}])
+        andalso is_untraced(erlang:trace_info(Function, meta))
         andalso erlang:trace_pattern(Function, [{Arguments, Conditions, Actions}], [{meta, self()}]).
+
+%% A function has only one meta tracer, and another's is left alone. One that has died is listed until the next call.
+is_untraced({meta, Tracer}) when is_pid(Tracer) -> not is_process_alive(Tracer);
+is_untraced({meta, Tracer}) -> Tracer =:= false orelse Tracer =:= [].
 
 %% Notes a traced call that began at the Unix time At, in milliseconds.
 called(_, {_, declare, [Queue, _]}, At, #{declared := Declared} = State) ->
@@ -109,7 +113,7 @@ loss(Kind, Queue, Account, At) ->
     {VHost, Name} = named(Queue),
     Id = string:lowercase(binary:encode_hex(rand:bytes(8))),
     #{id => Id, kind => Kind, at_ms => At, vhost => VHost, queue => Name, account => account(Account),
-      node => atom_to_binary(node())}.
+      node => atom_to_binary(node()), is_classic => amqqueue:get_type(Queue) =:= rabbit_classic_queue}.
 
 named(Queue) ->
     {resource, VHost, queue, Name} = amqqueue:get_name(Queue),

@@ -25,3 +25,4 @@ class QueueLoss:
     messages: int | None  # those that were ready; None if the queue was down, or a stream could not be counted
     account: str  # "rabbitmqctl" for RabbitMQ's tools, and "" if it is unknown
     node: str  # the broker through which it was requested
+    is_classic: bool = False  # no backup has the messages of a classic queue
