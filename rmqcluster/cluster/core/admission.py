@@ -35,7 +35,7 @@ def admission(o: Observation, *, is_ready: bool) -> ProxyAdmission:
 
     A stranded member cannot know that, and leaves it to the proxy, which uses all members while none is open.
     """
-    others_serve = any(map(_serves, evidence.others(o).values()))
+    others_serve = any(map(serves_clients, evidence.others(o).values()))
     limps = limping.limping(o) == o.me or limping.is_stranded(o)
     if is_in_minority(o) and (others_serve or (limps and _has_no_only_copy(o))):
         return ProxyAdmission.DISCONNECT
@@ -88,7 +88,7 @@ def _members(o: Observation) -> frozenset[str]:
     return frozenset(o.disk.marker.members if o.disk.marker is not None else ())
 
 
-def _serves(peer: Announcement) -> bool:
+def serves_clients(peer: Announcement) -> bool:
     """Tell whether the peer is confirmed, takes clients, and sees a majority."""
     is_open = peer.broker is BrokerPhase.READY and peer.mutual is True and not peer.drained
     return is_open and peer.view is not None and peer.view.sees_majority()

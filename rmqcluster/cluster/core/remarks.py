@@ -121,6 +121,18 @@ class Code(StrEnum):
     REPAIR = auto()  # a repair was tried; the event's kind is its outcome
     SLOW_DISK = auto()
     QUEUE_DELETED = auto()  # queues of the definitions were missing, and are declared again
+    LOSS = auto()  # purges or deletions; `values` hold their number, their messages, and the Unix time of the last
+    LARGE_LOSS = auto()  # the same, but notified; a fourth value is "points" if restore points exist
+    COMMAND = auto()  # an operator's command has ended; `values` hold its name, its `CommandOutcome` and its seconds
+    OMITTED = auto()  # events were dropped from a full day; `values` hold their topic and the Unix time of the last
+    # The *sightings*, which a member keeps in the history without writing them to Redis:
+    SERVES = auto()  # `values` hold a member, and the cluster's size
+    AWAY = auto()  # the same, then an `AbsenceCause`, and the members that it misses if it has no majority
+    LEFT = auto()  # `values` hold a node that the brokers no longer list
+    ALARMS = auto()  # `values` hold all present alarms
+    REDIS_AWAY = auto()
+    REDIS_BACK = auto()
+    ROLLOUT = auto()  # the text is a rollout's note; `values` are empty once there is no note
 
 
 @dataclass(frozen=True, slots=True)

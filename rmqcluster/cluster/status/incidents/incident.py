@@ -44,7 +44,7 @@ class Absence:
 class Incident:
     """What happened, how it affected the clients, and what ended it. Each text has whole sentences, or is empty."""
 
-    id: str  # stays the same while the incident goes on
+    id: str  # that of its first event
     kind: IncidentKind
     state: IncidentState
     began_at: float
