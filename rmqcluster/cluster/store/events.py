@@ -4,13 +4,17 @@ import hmac
 import json
 import re
 from collections.abc import Collection, Mapping
-from dataclasses import replace
+from contextlib import suppress
+from dataclasses import asdict, replace
 
 from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
+from rmqcluster.cluster.core.queues.purges import QueueLoss
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.store import kept_events
 from rmqcluster.cluster.store.fields import NUMBER_LIMIT
 
 TEXT_LIMIT = 1000  # characters
@@ -46,6 +50,10 @@ def to_fields(event: Event, key: str, cookie: Secret) -> list[str]:
         "operation": printable(event.operation, WORD_LIMIT),
         "code": printable(",".join((event.code, *event.values)), TEXT_LIMIT),
     }
+    if event.key:
+        fields["key"] = event.key
+    if event.losses:
+        fields["losses"] = json.dumps([asdict(loss) for loss in event.losses])
     return [text for pair in {**fields, "mac": _mac(fields, key, cookie)}.items() for text in pair]
 
 
@@ -86,6 +94,8 @@ def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secre
         id=row_id,
         code=code,
         values=tuple(values),
+        key=printable(fields.get("key", ""), WORD_LIMIT) if is_signed else "",
+        losses=_losses(fields["losses"]) if is_signed and "losses" in fields else (),
     )
     return event if "code" in fields else with_code(event)
 
@@ -95,6 +105,12 @@ def with_code(event: Event) -> Event:
     phrase, code = _CODES_BY_TEXT.get(event.kind, ("", ""))
     match = re.match(phrase, event.text)
     return replace(event, code=code, values=match.groups()) if match else event
+
+
+def _losses(text: str) -> tuple[QueueLoss, ...]:
+    with suppress(ValueError):
+        return kept_events.losses(parse_json(text))
+    return ()
 
 
 def _number(text: str) -> int:

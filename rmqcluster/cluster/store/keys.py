@@ -63,7 +63,7 @@ KEYS = (
     Key("monitor:lease", "signed JSON", "TTL", "the monitor", "who acts for the cluster, and its epoch"),
     Key("monitor:workload", "signed JSON", f"{WORKLOAD_SECONDS} s", "the monitor; any member restores it",
         "warnings about applications, each member's room, and the busiest queues and accounts"),
-    Key("events", "STREAM", f"{EVENTS_KEPT} kept", "all", "what happened, by whom, by which rule"),
+    Key("events", "STREAM", f"{EVENTS_KEPT} kept", "all", "the latest events, which members copy to their disks"),
 )  # fmt: skip
 
 

@@ -69,6 +69,8 @@ class StoreWorker:
         self.on_reading: Callable[[], None] = lambda: None
         self.on_act: Callable[[StoreAction, bool], None] = lambda _action, _done: None
         self.wake: Callable[[], None] = lambda: None
+        # Gets each event at once, whether or not Redis will, and returns it as it is to be written.
+        self.keep: Callable[[Event], Event] = lambda event: event
 
     def submit(self, act: StoreAction | Event) -> None:
         """Queue an action or an event. An action's condition is checked only when it is carried out.
@@ -77,6 +79,8 @@ class StoreWorker:
         every reading, so the loop and this worker would otherwise keep waking each other until Redis accepts it. Each
         of the two queues holds QUEUE_LIMIT entries, and drops its oldest beyond that.
         """
+        if isinstance(act, Event):
+            act = self.keep(act)
         with self._lock:
             if isinstance(act, Event):
                 self._events.append(act)

@@ -13,6 +13,7 @@ from rmqcluster.errors import StoreUnavailable
 from rmqcluster.supervisor.agent.ports import Store
 
 RETRY_SECONDS = 2.0
+EVENTS_AT_START = 1000  # as many as Redis keeps, since no other member may have them
 LISTEN_SECONDS = 5.0  # an event or expiry ends the wait at once, so a long one only saves wake-ups
 
 
@@ -34,14 +35,17 @@ class ExpiryWatcher:
 
 
 class Watcher:
-    """Follows the history in Redis, calls `wake` for new events, and keeps the newest ones for the status.
+    """Follows the events in Redis, passes them to `keep`, calls `wake`, and holds the newest ones for the status.
 
     Without these wake-ups, a supervisor would still notice every change at its next heartbeat.
     """
 
-    def __init__(self, store: Store, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, store: Store, wake: Callable[[], None], keep: Callable[[Sequence[Event]], None] = lambda _: None
+    ) -> None:
         self._store = store
         self._wake = wake
+        self._keep = keep
         self._events: Sequence[Event] | None = None  # None until the history was first read
 
     def past(self) -> Past:
@@ -56,12 +60,15 @@ class Watcher:
         """Load the recent history the first time, then wait for new events. Return the seconds until the next step."""
         try:
             if self._events is None:
-                self._events = self._store.recent_events(EVENTS_READ)
+                earlier_events = self._store.recent_events(EVENTS_AT_START)
+                self._keep(earlier_events)
+                self._events = earlier_events[-EVENTS_READ:]
             last_id = self._events[-1].id if self._events else "0"
             events = self._store.wait_for_event(last_id, LISTEN_SECONDS)
         except StoreUnavailable:
             return RETRY_SECONDS  # the store worker reports the trouble
         if events:
+            self._keep(events)
             self._events = [*self._events, *events][-EVENTS_READ:]
             self._wake()
         return 0.0

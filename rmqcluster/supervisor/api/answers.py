@@ -8,10 +8,12 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from threading import Lock
+from typing import Protocol
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.control.request import OperatorStore
-from rmqcluster.cluster.core.records import Snapshot
+from rmqcluster.cluster.core.records import Event, Snapshot
+from rmqcluster.cluster.status.incidents.incident import Incident
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.supervisor.api.document import status_of
 
@@ -35,6 +37,7 @@ class Request:
     outside: bool = False  # True if it came through the login port, which is for browsers outside the cluster's network
     # True once its HTTP token is verified. Only then may the answer show clients' accounts and addresses.
     has_token: bool = False
+    has_reader_key: bool = False  # it comes from a member, or from a command that has the Erlang cookie
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +73,27 @@ class Shared:
             return self._made[key][1]
 
 
+class HistoryReader(Protocol):
+    """The lasting history. Both lists are oldest first."""
+
+    def events(self) -> list[Event]: ...
+
+    def incidents(self, *, names_clients: bool) -> list[Incident]: ...
+
+
+class NoHistory(HistoryReader):
+    """The history of a supervisor that is still starting."""
+
+    def events(self) -> list[Event]:
+        return []
+
+    def incidents(self, *, names_clients: bool) -> list[Incident]:  # noqa: ARG002 - the protocol names it
+        return []
+
+
+DaysDocument = Callable[[str, str, bool], object]  # takes the day, the nonce, and whether to name clients
+
+
 @dataclass(frozen=True, slots=True)
 class Reach:
     """The parts of the supervisor that a handler may use, besides the latest snapshot.
@@ -85,6 +109,8 @@ class Reach:
     shared: Shared = field(default_factory=Shared)  # caches the status page
     witness: "Callable[[Context], Answer] | None" = None  # tells a proxy whether the brokers have dropped a member
     links: Callable[[str], str] | None = None  # returns the link reports, signed for the given nonce
+    history: HistoryReader = field(default_factory=NoHistory)
+    history_days: DaysDocument | None = None
 
 
 @dataclass(frozen=True, slots=True)

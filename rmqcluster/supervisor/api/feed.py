@@ -9,7 +9,7 @@ import json
 import re
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from threading import Condition, Lock
 
 from rmqcluster.cluster.core.records import Event
@@ -82,7 +82,7 @@ class Feed:
         yield RETRY
         while self._is_open and self._monotonic() < ends_at:
             text = "".join(
-                _frame("history", json.dumps(asdict(event)), event.id) for event in _after(news.events, last_sent_id)
+                _frame("history", json.dumps(event.as_json()), event.id) for event in _after(news.events, last_sent_id)
             )
             if news.lasting != last_sent_status:
                 text = text + _frame("status", news.status)

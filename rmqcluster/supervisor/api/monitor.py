@@ -6,17 +6,30 @@
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from threading import Thread
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.status.incidents import text as incident_text
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.supervisor.api.answers import EVENTS, HTML, PROMETHEUS, TEXT, Answer, Request, as_json, not_now
+from rmqcluster.supervisor.api.answers import (
+    EVENTS,
+    HTML,
+    PROMETHEUS,
+    TEXT,
+    Answer,
+    HistoryReader,
+    NoHistory,
+    Request,
+    as_json,
+    not_now,
+)
 from rmqcluster.supervisor.api.document import FROM_MONITOR
 from rmqcluster.supervisor.api.feed import Feed
+from rmqcluster.supervisor.api.history import newest_events
 from rmqcluster.supervisor.api.http_server import HttpServer
 from rmqcluster.supervisor.api.metrics import metrics_text
 from rmqcluster.supervisor.api.page.document import POLICY, page_html
@@ -44,12 +57,16 @@ class MonitorApi:
         self._name = name
         self._monotonic = monotonic
         self._reading = _Reading(monotonic())
+        self.history: HistoryReader = NoHistory()
         self._feed = Feed(lambda: (status, self._reading.events) if (status := self._status) else None, monotonic)
         self.routes: dict[str, Callable[[Request], Answer]] = {
             "/": self._with_status(self._page),
             "/status": self._with_status(lambda status: as_json({**status.as_json(), FROM_MONITOR: True})),
             "/metrics": lambda _: Answer(200, PROMETHEUS, metrics_text(self._status, None, self._age)),
-            "/history": lambda _: as_json([asdict(event) for event in self._reading.events]),
+            "/history": lambda _: newest_events(self.history, self._reading.events),
+            "/incidents": lambda _: as_json(
+                list(map(incident_text.as_json, self.history.incidents(names_clients=False)))
+            ),
             "/events": self._events,
             "/livez": self._livez,
         }

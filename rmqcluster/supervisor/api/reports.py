@@ -4,7 +4,7 @@ They never show a secret. The accounts and addresses of RabbitMQ's clients appea
 token.
 """
 
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from rmqcluster.cluster.core.records import Snapshot
@@ -84,12 +84,6 @@ def _page(context: Context, snapshot: Snapshot) -> Answer:
         console_url=context.settings.console_url,
     )
     return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))
-
-
-def history(context: Context) -> Answer:
-    """Answer with the recent events that this supervisor remembers, oldest first."""
-    events = context.snapshot.events if context.snapshot else ()
-    return as_json([asdict(event) for event in events])
 
 
 def config(context: Context) -> Answer:

@@ -13,8 +13,9 @@ from rmqcluster.base.config.reader_key import is_reader_key
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.control import pauses
 from rmqcluster.cluster.core.admission import DROPPED_STATUS, WITNESS_PATH
+from rmqcluster.cluster.core.history_days import DAYS_PATH
 from rmqcluster.cluster.core.links import LINKS_PATH
-from rmqcluster.supervisor.api import health, reports, shapes, verbs
+from rmqcluster.supervisor.api import health, history, reports, shapes, verbs
 from rmqcluster.supervisor.api.answers import EVENTS, HTML, PROMETHEUS, TEXT, Answer, Context, Request, as_json
 from rmqcluster.supervisor.api.openapi import document
 from rmqcluster.supervisor.api.route import Parameter, Route
@@ -71,7 +72,16 @@ TABLE = (
     Route("/peers", reports.lookup, "the instances on the bus, at most 100", shape=shapes.PEERS, statuses=(503,)),
     Route("/tasks", reports.lookup, "tasks by state, workers by tier", shape=shapes.TASKS, statuses=(503,)),
     Route("/uptimes", reports.lookup, "seconds since each broker started", shape=shapes.UPTIMES, statuses=(503,)),
-    Route("/history", reports.history, "what happened, by whom, by which rule", shape=shapes.HISTORY),
+    Route(
+        "/incidents",
+        history.incidents,
+        "the document of `history --brief --json`",
+        shape=history.INCIDENTS_SHAPE,
+        statuses=(400,),
+        parameters=(Parameter("hours", "how far back; by default all", most=history.HOURS_MAX),),
+        names_clients=True,
+    ),
+    Route("/history", history.events, "what happened, by whom, by which rule", shape=history.EVENTS_SHAPE),
     Route("/events", reports.events, "the same as it happens, and each new status", EVENTS, statuses=(503,)),
     Route("/explain", health.explain, "the rules that it follows, and why not those above", TEXT, str, (503,)),
     Route("/config", reports.config, "the settings; secrets and names of accounts are masked", shape=shapes.CONFIG),
@@ -83,6 +93,14 @@ TABLE = (
         shape={},
         statuses=(400, 503),
         parameters=(Parameter("nonce", "any text, which the signature then covers"),),
+    ),
+    Route(
+        DAYS_PATH,
+        history.days,
+        "its copy of the history, signed, for its peers",
+        shape=history.DAYS_SHAPE,
+        statuses=(400,),
+        parameters=(Parameter("day", "a date"), Parameter("nonce", "as above")),
     ),
     Route("/metrics", reports.metrics, "for Prometheus", PROMETHEUS, str),
     Route("/openapi.json", _description, "this table for programs", shape={}),
@@ -129,7 +147,8 @@ def answer(request: Request, context: Context) -> Answer:
         return Answer(405, TEXT, f"{request.path} takes {allowed}\n", (("Allow", allowed),))
     has_logged_in = context.settings.http_login and _is_token(_secret(request), context.settings)
     has_token = request.has_token or has_logged_in or _has_bearer_token(request, context)
-    context = replace(context, request=replace(request, has_token=has_token))
+    has_reader_key = "authorization" in request.headers and is_reader_key(context.settings, _secret(request))
+    context = replace(context, request=replace(request, has_token=has_token, has_reader_key=has_reader_key))
     if not route.changes and not route.parameters:
         return route.answer(context)
     if route.changes and (refusal := _refusal(context)) is not None:

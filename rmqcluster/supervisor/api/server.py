@@ -19,7 +19,7 @@ from rmqcluster.cluster.core.records import Event, Snapshot
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.supervisor.api import health
-from rmqcluster.supervisor.api.answers import Answer, Context, Reach, Request
+from rmqcluster.supervisor.api.answers import Answer, Context, DaysDocument, HistoryReader, Reach, Request
 from rmqcluster.supervisor.api.feed import Feed
 from rmqcluster.supervisor.api.http_server import HttpServer
 from rmqcluster.supervisor.api.routes import answer, answer_after_login
@@ -78,6 +78,10 @@ class ApiServer:
     def serve_links(self, signed_reports: Callable[[str], str]) -> None:
         """Answer `/links` with what this function returns for the request's nonce."""
         self._reach = replace(self._reach, links=signed_reports)
+
+    def serve_history(self, history: HistoryReader, days: DaysDocument) -> None:
+        """Answer from this history, and give peers and commands what `days` returns."""
+        self._reach = replace(self._reach, history=history, history_days=days)
 
     def wake(self) -> None:
         """Tell the clients of `/events` that there may be news, without waiting for them."""

@@ -7,6 +7,7 @@ over HTTP. It writes nothing to Redis, and is not the monitor that runs inside t
 import socket
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress
+from functools import partial
 from signal import SIGINT, SIGTERM
 
 from rmqcluster.base.config.settings import Settings
@@ -18,6 +19,8 @@ from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.history import EVENTS_READ
 from rmqcluster.cluster.status.model import DONT, Status
 from rmqcluster.cluster.status.warnings import gap_line, gaps, warning_lines
+from rmqcluster.cluster.store.history import History
+from rmqcluster.cluster.store.history_exchange import HistoryFetcher
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
 from rmqcluster.supervisor.agent.journal import Journal
@@ -25,6 +28,7 @@ from rmqcluster.supervisor.agent.threads import Stepper
 from rmqcluster.supervisor.api.feed import PASSING
 from rmqcluster.supervisor.api.monitor import MonitorApi
 
+FETCH_SECONDS = 5.0
 READ_SECONDS = 2.0  # between two readings
 # A function that reads the cluster's status. It gets the members of the previous reading with their HTTP
 # addresses, so that it can still ask them while Redis is unreachable.
@@ -96,6 +100,12 @@ class _Follower:
         self._members: dict[str, str | None] = {}  # the last known HTTP address of each member
         self._events: tuple[Event, ...] = ()
 
+    def fetch_history(self, fetcher: HistoryFetcher) -> float:
+        """Ask the members for their history, and return the seconds until the next time."""
+        for address in filter(None, self._members.values()):
+            fetcher.fetch(address)
+        return FETCH_SECONDS
+
     def step(self) -> float:
         """Take one reading, and return the seconds until the next."""
         status = self._read(self._members)
@@ -123,16 +133,23 @@ def run_monitor(settings: Settings, store: RedisStore, read: Read, *, http: bool
     journal = Journal(name, settings.log)
     api = MonitorApi(settings, name)
     # The readings run on a thread, so that one that hangs never delays a stop.
-    follower = Stepper("monitor", _Follower(read, store, HealthLog(journal), api).step, journal)
+    follower = _Follower(read, store, HealthLog(journal), api)
+    steppers = [Stepper("monitor", follower.step, journal)]
+    if http:
+        api.history = history = History()  # only in memory, since the members keep it
+        fetch = partial(follower.fetch_history, HistoryFetcher(history, settings))
+        steppers.append(Stepper("history", fetch, journal))
     with Wakeup() as wakeup, api.listening() if http else nullcontext():
         journal.start()
         for warning in settings.warnings:
             journal.say(warning, kind="warning")
         serving = f"; HTTP on {settings.http_bind}:{settings.http_port}" if http else ""
         journal.say(f"following the cluster through Redis at {settings.redis.address}{serving}")
-        follower.start()
+        for stepper in steppers:
+            stepper.start()
         while not {SIGTERM, SIGINT} & wakeup.drain():
             wakeup.wait(READ_SECONDS)
-        follower.stop(0.0)
+        for stepper in steppers:
+            stepper.stop(0.0)
         journal.say("stopped on request", kind="stopped")
         journal.stop()

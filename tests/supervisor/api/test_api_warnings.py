@@ -3,12 +3,15 @@
 import base64
 import json
 from dataclasses import astuple, replace
+from functools import partial
 from itertools import islice
 
 import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.workload.report import STALE_SECONDS, Gauge, WarningKind, WorkloadReport
+from rmqcluster.cluster.store import history_exchange
+from rmqcluster.cluster.store.history import History
 from rmqcluster.supervisor.api import shapes
 from rmqcluster.supervisor.api.answers import Answer, Request
 from rmqcluster.supervisor.api.document import status_of
@@ -17,6 +20,7 @@ from rmqcluster.supervisor.api.openapi import schema
 from rmqcluster.supervisor.api.page.workload import gauge_chart
 from rmqcluster.supervisor.api.routes import ROUTES, answer, answer_after_login
 from rmqcluster.supervisor.api.server import ApiServer
+from tests.support.builders.history_builder import EVENING, loss, loss_event
 from tests.support.builders.scenes import NOW, TOKEN, context, settings, snapshot
 from tests.support.builders.shown_reports import AT, CLIENT, NO_LINKS, hostile, quiet, troubled
 
@@ -40,6 +44,9 @@ def read(path: str, report: WorkloadReport | None) -> str:
 def test_no_route_names_a_client_without_the_token(headers: dict[str, str]) -> None:
     """Each is read with the token first, at the same instant, so that a shared answer would be found."""
     server = ApiServer(settings(), lambda: snapshot(workload=troubled()), lambda: NOW)
+    history = History(lambda: EVENING)
+    history.add([loss_event(loss(0, account=CLIENT.account))])
+    server.serve_history(history, partial(history_exchange.answer, history, settings()))
     for path, route in ROUTES.items():
         assert names_client(content(server.respond(Request("GET", path, headers=BEARER)))) is route.names_clients
         anonymous = content(server.respond(Request("GET", path, headers=headers)))
