@@ -6,12 +6,14 @@ operator typed, with the contents of the files that they name, and `forward` run
 
 import sys
 from collections.abc import Collection, Iterator, Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from rmqcluster.base.config import files
+from rmqcluster.base.moments import parse_moment
 from rmqcluster.cli.named_cluster import DEMO_OPTION, STACK_OPTION
 from rmqcluster.cli.terminal import ended_in_order
 
@@ -26,6 +28,15 @@ FILE_BYTES_MAX = 64 * 1024 * 1024  # more than any command reads; each command a
 
 class TextOrFile(click.types.StringParamType):
     """A click type for a value that is either text or `@FILE`. It tells `command_line` to send that file along."""
+
+
+class Moment(click.ParamType):
+    """A click type for what `parse_moment` reads. `command_line` passes it on in UTC, since the zone is this host's."""
+
+    name = "time"
+
+    def convert(self, value: str, _param: click.Parameter | None, _ctx: click.Context | None) -> datetime:
+        return parse_moment(value, datetime.now(UTC))
 
 
 def command_line(context: click.Context, without: Collection[str] = ()) -> list["str | SentFile"]:
@@ -69,6 +80,8 @@ def _words(parameter: click.Parameter, value: object, prefix: str) -> Iterator["
             yield _sent(text, prefix)
         elif isinstance(parameter.type, TextOrFile) and text.startswith("@"):
             yield _sent(text[1:], f"{prefix}@")
+        elif isinstance(parameter.type, Moment):
+            yield prefix + parse_moment(text, datetime.now(UTC)).isoformat()
         else:
             yield prefix + text
 

@@ -23,6 +23,7 @@ from rmqcluster.operate.targets.opening import open_target
 
 Decorator = Callable[[Callable[..., Any]], Any]
 DEMO_OPTION = "--demo"
+TARGET_KEY = "rmqcluster.target"  # the key in click's `Context.meta` of the running command's cluster
 STACK_OPTION = "--stack"
 _NAMED_KEY = "rmqcluster.named"
 # For a command that does not work on the demo: what to type there instead, if that has another name.
@@ -70,6 +71,7 @@ def current_target(endpoint: Endpoint = Endpoint.REDIS) -> ClusterTarget:
     """
     context = click.get_current_context()
     target: ClusterTarget = context.with_resource(open_target(chosen(named(context), endpoint, Path.cwd(), os.environ)))
+    context.meta[TARGET_KEY] = target
     choose_shell(target)
     questions.name_cluster(lambda: target.name)
     return target

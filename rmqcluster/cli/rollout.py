@@ -6,6 +6,7 @@ The steps are `show` for the plan, `agree` for the operator's consent, and `foll
 import functools
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -13,7 +14,7 @@ import click
 
 from rmqcluster.base.commands import Command
 from rmqcluster.cli import questions
-from rmqcluster.cli.runner import F, Question, RunOptions, confirm
+from rmqcluster.cli.runner import F, Question, RunOptions, confirm, recorded
 from rmqcluster.cli.terminal import echo_json, say, waiting_for
 from rmqcluster.deploy.rollout.definitions import leaves_drift, with_correction
 from rmqcluster.deploy.rollout.loop import Rollout
@@ -195,5 +196,5 @@ def follow(
     `command` is what the operator can type to continue it after an interruption. The spinner shows "waiting for
     `what`".
     """
-    with waiting_for(what, say) as progress:
+    with recorded() if plan.steps else nullcontext(), waiting_for(what, say) as progress:
         return Rollout(platform, plan, command, progress, while_waiting=while_waiting).run(yes=yes)

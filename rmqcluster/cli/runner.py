@@ -5,8 +5,9 @@ the same for all such commands.
 """
 
 import functools
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -14,7 +15,9 @@ import click
 
 from rmqcluster.base.text import Say, printable
 from rmqcluster.cli import questions
+from rmqcluster.cli.named_cluster import TARGET_KEY
 from rmqcluster.cli.terminal import echo_json, ended_in_order, say, waiting_for
+from rmqcluster.cluster.core.sightings import CommandOutcome
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -176,6 +179,32 @@ def applying(doing: str, *, err: bool) -> Iterator[Say]:
     """
     with ended_in_order(), waiting_for(doing, functools.partial(say, err=err)) as progress:
         yield progress
+
+
+@contextmanager
+def recorded() -> Iterator[None]:
+    """Record in the cluster's history who ran this command, and how the block ended, which is what makes its change.
+
+    An operation, such as a drain, records itself. If the cluster cannot be reached, the command goes unrecorded.
+    """
+    # Imported late, because they are slow to import and most commands change nothing.
+    from rmqcluster.operate.command_reports import CommandReport
+    from rmqcluster.operate.operation_progress import operator
+
+    began_at = time.monotonic()
+    outcome = CommandOutcome.FAILED
+    try:
+        yield
+        outcome = CommandOutcome.DONE
+    except (KeyboardInterrupt, SystemExit):
+        outcome = CommandOutcome.INTERRUPTED
+        raise
+    finally:
+        context = click.get_current_context(silent=True)
+        if context is not None and TARGET_KEY in context.meta:
+            command = context.command_path.removeprefix(context.find_root().command_path).strip()
+            with suppress(RmqclusterError, OSError):
+                context.meta[TARGET_KEY].ask(CommandReport(operator(), command, outcome, time.monotonic() - began_at))
 
 
 def confirm(confirmation: Confirmation, options: RunOptions) -> None:

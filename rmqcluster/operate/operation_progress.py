@@ -5,10 +5,8 @@ affected member's supervisor or the lease holder, does the work and answers with
 writes the record and reads those events.
 """
 
-import getpass
 import math
 import os
-import socket
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -31,6 +29,7 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ExitCode, StoreUnavailable
+from rmqcluster.operate.operator_name import operator_name
 from rmqcluster.operate.session import Session
 
 POLL_SECONDS = 1.0
@@ -64,11 +63,7 @@ class OperationOutcome:
 
 def operator() -> str:
     """Describe who runs this command, for the history. The process id tells two commands of one user apart."""
-    try:
-        user = getpass.getuser()
-    except (KeyError, OSError):
-        user = f"uid {os.getuid()}"
-    return f"operator {user}@{socket.gethostname()} pid {os.getpid()}"
+    return f"operator {operator_name()} pid {os.getpid()}"
 
 
 def ask(

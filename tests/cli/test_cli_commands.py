@@ -317,10 +317,18 @@ def test_history_is_oldest_first_and_escaped(bench: Bench, run: Run) -> None:
     lines = text.splitlines()
 
     assert code == 0
-    assert len(lines) == 2
-    assert "rabbit@a  boot  rule 830 epoch 7 first" in lines[0]
+    assert "rabbit@a  boot  rule 830 epoch 7 first" in text.partition("rabbit@a  kill")[0]
+    assert "a had to be stopped (ongoing)" in text
     assert all(line.isprintable() for line in lines)
     assert [event["kind"] for event in found] == ["boot", "kill"]
+
+
+def test_history_since_a_time(bench: Bench, run: Run) -> None:
+    bench.event("trouble", "a full disk")
+
+    assert run("history", "--since", "1h", "--brief")[1].endswith("Z  a: a full disk\n")
+    assert run("history", "--since", "2999-01-01")[1] == "nothing has happened since then\n"
+    assert run("history", "--since", "teatime")[0] == 64
 
 
 def test_history_of_nothing(bench: Bench, run: Run) -> None:

@@ -12,6 +12,7 @@ from rmqcluster.base.commands import DEMO, Command
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.cli import rollout
 from rmqcluster.cli.rollout import PlanOptions
+from rmqcluster.cli.runner import recorded
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
 from rmqcluster.cli.watch.reading import ManagerFacts, read_everything
@@ -98,7 +99,7 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
         plan = rollout.agree(plan, options)
         platform.commit()  # saves the wanted state, so that a later `up` continues the change
         if plan.steps or plan.not_compared:
-            with ended_in_order(), waiting_for("the members", say) as progress:
+            with ended_in_order(), recorded(), waiting_for("the members", say) as progress:
                 platform.say = progress
                 plan = Rollout(platform, plan, command, progress).run(yes=options.yes)
         platform.tidy()  # removes members beyond the wanted size, and records the end of any rotation

@@ -19,6 +19,7 @@ from rmqcluster.cli.runner import (
     TypedName,
     carry_out,
     plan_printout,
+    recorded,
     run_options,
 )
 from rmqcluster.cli.session import Session, command_options
@@ -118,7 +119,8 @@ def _proposal(
     """Return a proposal that calls `delete`, and then reports these `parts` as cleared."""
 
     def apply(_progress: Say) -> Printout:
-        delete()
+        with recorded():
+            delete()
         return Printout(f"cleared: {', '.join(parts)}", {"cleared": parts})
 
     plan = plan_printout(consequences, {"clears": parts}, refusal, options)

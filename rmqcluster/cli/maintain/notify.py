@@ -1,7 +1,5 @@
 """The `notify` command, which shows whether notifications are set up and get through."""
 
-from dataclasses import asdict
-
 import click
 
 from rmqcluster.base.commands import Command
@@ -29,7 +27,7 @@ def notify(session: Session, test: bool, as_json: bool) -> int:
     lines += [f"{utc(event.at)}  {shown(event.actor)}  {event.kind}  {shown(event.text)}" for event in events]
     if not events:
         lines.append(f"the history has no notification. To send a test, type:  {Command('notify --test')}")
-    return echo_result(as_json, {"set": is_set, "events": [asdict(event) for event in events]}, "\n".join(lines))
+    return echo_result(as_json, {"set": is_set, "events": [event.as_json() for event in events]}, "\n".join(lines))
 
 
 def _echo_test(failures: dict[str, str], as_json: bool) -> int:

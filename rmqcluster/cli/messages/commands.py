@@ -10,7 +10,7 @@ import json
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime
 from functools import wraps
 from itertools import count
@@ -23,6 +23,7 @@ from rmqcluster.base.amounts import quantity
 from rmqcluster.base.moments import in_both_zones, parse_moment
 from rmqcluster.base.text import listed, printable
 from rmqcluster.cli.completing import queue_names, vhost_names
+from rmqcluster.cli.runner import recorded
 from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.cli.terminal import echo_json, echo_result, ended_in_order, warn
 from rmqcluster.errors import CommandFailed, ExitCode
@@ -97,7 +98,7 @@ def move(ask: Ask, as_json: bool, **options: Any) -> int:
         raise click.UsageError("give a TARGET, or --back")
     if request.back and request.target_vhost is not None:
         raise click.UsageError("dead letters go back within their virtual host; leave out --to-vhost")
-    with _progress(ends_batches=True) as report:
+    with recorded(), _progress(ends_batches=True) as report:
         result = ask(request, files.LocalOperator(report, say=_note))
     targets = [f"{number:,} to {printable(name)}" for name, number in sorted(result["targets"].items())]
     text = f"moved {_counted(result)} of {printable(result['queue'])}"
@@ -112,7 +113,7 @@ def move(ask: Ask, as_json: bool, **options: Any) -> int:
 
 def export(ask: Ask, as_json: bool, file: Path, **options: Any) -> int:
     """Copy the messages of QUEUE to a new FILE, as JSON Lines."""
-    with _progress(ends_batches=False) as report:
+    with recorded() if options["remove"] else nullcontext(), _progress(ends_batches=False) as report:
         result = files.export(ask, _export_request(options), file, report, _note)
     verb = "moved" if options["remove"] else "copied"
     return echo_result(as_json, result, f"{verb} {_counted(result)} of {printable(result['queue'])} to {file}")
@@ -120,7 +121,7 @@ def export(ask: Ask, as_json: bool, file: Path, **options: Any) -> int:
 
 def import_(ask: Ask, as_json: bool, file: Path, **options: Any) -> int:
     """Publish the messages of FILE to QUEUE, and to no other. The whole file is checked first."""
-    with _progress(ends_batches=True) as report:
+    with recorded(), _progress(ends_batches=True) as report:
         result = files.import_file(ask, MessageRequest("import", **options), file, report, _note)
     return echo_result(as_json, result, f"published {_counted(result)} to {printable(result['queue'])}")
 

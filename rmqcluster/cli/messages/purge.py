@@ -1,9 +1,11 @@
 """The `purge` command, which deletes the waiting messages of some queues, or of all."""
 
+from contextlib import nullcontext
+
 import click
 
 from rmqcluster.cli.completing import queue_names, vhost_names
-from rmqcluster.cli.runner import Printout, Question, RunOptions, confirm, render, run_options
+from rmqcluster.cli.runner import Printout, Question, RunOptions, confirm, recorded, render, run_options
 from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.errors import ExitCode
@@ -30,7 +32,7 @@ def purge(target: ClusterTarget, queues: tuple[str, ...], vhost: str | None, opt
             Question(f"This deletes every message in {'these queues' if is_chosen else 'every queue'}. Continue?"),
             options,
         )
-    with ended_in_order():
+    with ended_in_order(), nullcontext() if options.only_plan else recorded():
         answer = target.ask(PurgeRequest(options.only_plan, queues, vhost))
     if options.only_plan:
         outcome = "planned"

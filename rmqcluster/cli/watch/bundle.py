@@ -29,7 +29,7 @@ PARTS: Mapping[str, tuple[str, ...]] = {
     "status.txt": ("status",),
     "status.json": ("status", "--json"),
     "queues.txt": ("queues",),
-    "history.txt": ("history", "--count", "1000"),
+    "history.txt": ("history", "--since", "1971-01-02"),
     "explain.txt": ("explain",),
     "doctor.txt": ("doctor",),
 }

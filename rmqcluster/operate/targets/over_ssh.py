@@ -14,6 +14,7 @@ from rmqcluster.base.process import programs
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE, DESTINATIONS_VARIABLE
 from rmqcluster.deploy.releases import Releases, is_too_old
 from rmqcluster.errors import ConfigurationError, NotRunning, PlatformUnavailable
+from rmqcluster.operate.operator_name import OPERATOR_VARIABLE, operator_name
 from rmqcluster.operate.targets.base import ClusterTarget
 
 if TYPE_CHECKING:  # every command imports this module, so the rest is imported only where it is needed
@@ -71,6 +72,7 @@ class SshTarget(ClusterTarget):
         destinations = self._fleet_for_commands.record.hosts
         pairs = (f"{name}={to}" for name, to in destinations.items() if to in self.project.listed_hosts)
         variables = {COMMAND_VARIABLE: Here.shell.prefix, DESTINATIONS_VARIABLE: " ".join(pairs)}
+        variables[OPERATOR_VARIABLE] = operator_name()
         argv = host.python(("-m", "rmqcluster", *arguments), variables, terminal=terminal)
         code = programs.attach(argv, os.environ)
         if code == ssh.FAILED:

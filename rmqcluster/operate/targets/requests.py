@@ -23,13 +23,14 @@ from rmqcluster.deploy.relocation.transfer import MoveRequest
 from rmqcluster.deploy.swarm import draining_tasks
 from rmqcluster.deploy.swarm.draining_tasks import DrainingTasksRequest
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
-from rmqcluster.operate import contents, framing
+from rmqcluster.operate import command_reports, contents, framing
 from rmqcluster.operate.backup import brokers, message_requests
 from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
 from rmqcluster.operate.backup.rehearsing import RehearsalRequest
 from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.broker_choice import administrator
+from rmqcluster.operate.command_reports import CommandReport
 from rmqcluster.operate.messages import requests as messages
 from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.messages.requests import MessageRequest, Operator
@@ -58,6 +59,7 @@ class ContentsRequest:
 Request = (
     BackupRequest
     | BackupMessagesRequest
+    | CommandReport
     | ContentsRequest
     | MessageRequest
     | MigrationRequest
@@ -121,6 +123,7 @@ class _RequestKind:
 _KINDS: Mapping[type, _RequestKind] = {
     BackupRequest: _RequestKind("backup", _backup),
     BackupMessagesRequest: _RequestKind("messages of a backup", message_requests.answer),
+    CommandReport: _RequestKind("command report", command_reports.record),
     ContentsRequest: _RequestKind("contents", _contents),
     DrainingTasksRequest: _RequestKind(DrainingTasksRequest.KIND, _draining_tasks),
     MessageRequest: _RequestKind("messages", messages.answer),

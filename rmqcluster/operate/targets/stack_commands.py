@@ -16,6 +16,7 @@ from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup.streams import Piped
+from rmqcluster.operate.operator_name import OPERATOR_VARIABLE, operator_name
 
 BROKERS = "rabbitmq"  # the name of the part that consists of all members
 _CALL_VARIABLE = "STACK_CALL"  # Its value identifies the processes of one command in their container.
@@ -92,7 +93,7 @@ def run_in(
 ) -> int:
     """Run `rmqcluster` with the arguments `words` in this container, and return its exit code."""
     call_id = uuid.uuid4().hex
-    variables = {**(variables or {}), _CALL_VARIABLE: call_id}
+    variables = {**(variables or {}), _CALL_VARIABLE: call_id, OPERATOR_VARIABLE: operator_name()}
     with _copies(inside, container, words, f"/tmp/rmqcluster-{call_id}") as arguments:  # noqa: S108 - a new name
         try:
             return inside.attach_to(container, ["rmqcluster", *arguments], terminal=terminal, variables=variables)
