@@ -11,7 +11,6 @@ from rmqcluster.cluster.core.links import LinkFault
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
-from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.risks import RiskKind
 from rmqcluster.cluster.core.task_health import TaskState
 from rmqcluster.cluster.core.workload.report import Client, Subject, Unchecked, WarningKind
@@ -82,7 +81,6 @@ STATUS = {
     "risks": [{"kind": RiskKind, "text": str}],
     "notifies": bool | None,
 }
-HISTORY = [Event]
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}
 CONFIG = dict[str, str | None]
 QUEUE = {"vhost": str, "name": str, "type": str, "problem": str}

@@ -18,6 +18,7 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.risks import Risk, RiskKind
 from rmqcluster.cluster.core.workload.report import WorkloadWarning
 from rmqcluster.cluster.status.format import advice_for, utc
+from rmqcluster.cluster.status.incidents.losses import in_words, restoring
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.cluster.status.warnings import warning_json, warning_lines
 from rmqcluster.supervisor.notify.conditions import condition_of
@@ -184,6 +185,17 @@ def queue_deleted(event: Event, origin: Origin) -> Notification:
     )
     fields = {"event": "queue_deleted", "queue_deleted": {"id": event.operation}}
     return Notification("QUEUE DELETED", origin, details, fields)
+
+
+def large_loss(event: Event, origin: Origin) -> Notification:
+    """Return the notification of a large purge or deletion, with the command that restores it if there is one."""
+    advice = restoring(event) or "if that was a mistake, restore a backup, or have the messages published again"
+    details = (
+        f"At {utc(event.losses[0].at)}: {_prose(in_words([event], names_clients=True))}",
+        *_do_lines([advice_for(origin.shell, advice)]),
+    )
+    fields = {"event": "large_loss", "large_loss": {"id": event.operation, "kind": event.kind}}
+    return Notification("MESSAGES DISCARDED", origin, details, fields)
 
 
 def risk_news(kind: RiskKind, risk: Risk | None, origin: Origin) -> Notification:

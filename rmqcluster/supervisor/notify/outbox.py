@@ -44,6 +44,7 @@ _EVENT_MESSAGES = {
     Code.REPAIR.value: messages.repair,
     Code.SLOW_DISK.value: messages.slow_disk,
     Code.QUEUE_DELETED.value: messages.queue_deleted,
+    Code.LARGE_LOSS.value: messages.large_loss,
 }
 
 
@@ -161,7 +162,7 @@ class Outbox:
                 self._notices.append(Notice(topic, ENDED, messages.warning_ended(warning, origin), now))
 
     def see_repairs(self, now: float, events: Sequence[Event], unix_seconds: float, origin: Origin) -> None:
-        """Queue a notice for each recent repair, slow disk or deleted queue that has no receipt.
+        """Queue a notice for each recent repair, slow disk, deleted queue or large loss that has no receipt.
 
         Call `see_history` first.
         """

@@ -66,7 +66,7 @@ from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.differences import MemberFiles, member_files
 from rmqcluster.cluster.core.records import Identity, Snapshot
 from rmqcluster.cluster.core.task_health import TaskHealth
-from rmqcluster.cluster.store import backup_records
+from rmqcluster.cluster.store import backup_records, history_exchange
 from rmqcluster.cluster.store import client as store_client
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ConfigurationError, ExitCode, IdentityRefused, RmqclusterError, Stopped
@@ -92,8 +92,10 @@ from rmqcluster.supervisor.api.server import ApiServer
 from rmqcluster.supervisor.api.task_health import TaskWatch, as_deployed, read_task_health
 from rmqcluster.supervisor.api.witness import Witness
 from rmqcluster.supervisor.notify.delivery import Courier
+from rmqcluster.supervisor.run.history import HistoryService
 from rmqcluster.supervisor.run.installation import InstallationWatch
 from rmqcluster.supervisor.run.links import LinkService
+from rmqcluster.supervisor.run.loss_watch import LossWatch
 from rmqcluster.supervisor.run.notifier import Notifier
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
 
@@ -287,8 +289,9 @@ def _run(site: Site, python: Interpreter) -> int:
     agent.follow_installation = InstallationWatch(find_installed, scripts, broker, ctl, site.journal).follow
     provisioner.members = lambda: member_files(agent.snapshot.observation) if agent.snapshot else MemberFiles()
     provisioner.on_deleted_queues = partial(report_deleted_queues, settings.node, site.journal, worker.submit)
-    watcher = Watcher(store, lambda: worker.wake())
-    steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent)
+    history = _history(site, agent, ctl, worker)
+    watcher = Watcher(store, lambda: worker.wake(), history.history.add)
+    steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent) + history.steppers
     steppers += [*_name_and_certificate_steppers(site, agent), _link_stepper(site, agent, ctl, broker)]
 
     workload = _workload_watch(site, agent, ctl, store)
@@ -320,13 +323,24 @@ def _run(site: Site, python: Interpreter) -> int:
     # signs the journal of an earlier release's migration, and the finisher completes an abandoned conversion.
     jobs = (forwarder(), heir(settings), finisher())
     keepers = [Keeper(job, settings, site.environment, python, site.children, site.journal) for job in jobs]
-    _follow_ticks(agent, site, [*keepers, janitor_watch, khepri_watch, login_watch])
+    _follow_ticks(agent, site, history, [*keepers, janitor_watch, khepri_watch, login_watch])
     raise_if_stopped(site.wakeup, "before its broker was started")
     budget = StopBudget(policy.stop_seconds, time.monotonic, lambda: broker.state().stop_progressed_at)
     supervisor = Supervisor(
         agent, broker, site.children, site.wakeup, site.notify, worker, steppers, site.journal, budget
     )
-    return supervisor.run()
+    with closing(history):
+        return supervisor.run()
+
+
+def _history(site: Site, agent: Agent, ctl: Ctl, worker: StoreWorker) -> HistoryService:
+    """Create the lasting history, with the thread that adds the purges and deletions of queues to it."""
+    service = HistoryService(site.settings, site.volume.state_dir / "history", site.journal)
+    worker.keep = service.history.keep
+    site.http.serve_history(service.history, partial(history_exchange.answer, service.history, site.settings))
+    losses = LossWatch(lambda: agent.snapshot, ctl.read_json, service.history, worker.submit, site.journal, time)
+    service.steppers.append(Stepper("losses", losses.step, site.journal))
+    return service
 
 
 def _provisioner(site: Site, scripts: Scripts, ctl: Ctl) -> Provisioner:
@@ -437,7 +451,9 @@ def _workload_watch(site: Site, agent: Agent, ctl: Ctl, store: RedisStore) -> Wo
     )
 
 
-def _follow_ticks(agent: Agent, site: Site, followers: list[Keeper | JanitorWatch | KhepriWatch | LoginWatch]) -> None:
+def _follow_ticks(
+    agent: Agent, site: Site, history: HistoryService, followers: list[Keeper | JanitorWatch | KhepriWatch | LoginWatch]
+) -> None:
     """Pass the result of each tick on to the HTTP server, to systemd's watchdog and to the `followers`."""
 
     def on_starting(activity: str) -> None:
@@ -445,6 +461,7 @@ def _follow_ticks(agent: Agent, site: Site, followers: list[Keeper | JanitorWatc
         site.systemd.alive(activity)
 
     def on_snapshot(snapshot: Snapshot) -> None:
+        history.follow(snapshot)
         site.http.wake()
         site.systemd.alive(": ".join(filter(None, (snapshot.decision.state, snapshot.decision.reason))))
         if snapshot.observation.stop_asked_at is not None:
