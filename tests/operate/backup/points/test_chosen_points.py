@@ -155,7 +155,7 @@ def test_a_point_is_restored_only_with_consent_and_adds_only_after_a_loss(run, q
         ("--queue orders --queue mails", 1, "one queue at a time"),
         ("--queue typo", ExitCode.USAGE, "no queue typo"),
         ("--at noon", ExitCode.USAGE, "is not a time"),
-        ("b.zip --at 10:30", ExitCode.USAGE, "takes no FILE"),
+        ("b.zip --at 10:30", ExitCode.USAGE, "take no FILE"),
     ],
 )
 def test_an_unclear_choice_is_refused(run, queues, words, code, reason):
