@@ -133,6 +133,8 @@ class S3Storage:
             code = _code(error)
             if _FULL.search(str(error)):
                 raise StorageFull(f"{self} is full. Make room there, or raise its quota") from None
+            if code == "IncompleteBody":  # MinIO may answer this if its disk fills in the middle of an object.
+                raise StorageFull(f"{self} has taken only a part, and is probably full. Make room there") from None
             advice = _ADVICE.get(code, f"Check that server, {S3_ENDPOINT} and {S3_REGION}")
             reason = f"the server answered {code}" if code else self._reason(str(error))
             raise StorageFailed(f"cannot {action} {self}: {reason}. {advice}") from None
