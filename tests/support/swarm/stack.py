@@ -250,8 +250,8 @@ class Stack:
             thread.join()
 
     def history(self, host: Host | None = None) -> list[str]:
-        """What happened, as far as the coordinator remembers it."""
-        return self.ask("history", host=host).stdout.splitlines()
+        """The lines of the newest events, without the incidents above them."""
+        return re.findall(r"^ +\| (.*)", self.ask("history", host=host).stdout, re.MULTILINE)
 
     def assert_rejoined(self, name: str, seen: list[str]) -> None:
         """What has happened since: it came back with its disk, and no member was reset, forgotten or joined again."""
