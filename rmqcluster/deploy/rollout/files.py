@@ -20,7 +20,7 @@ _PERMIT = "deprecated_features.permit."
 # on, a broker that permits the feature lifts its peers' denial instead.
 _STAYS_DENIED = "before RabbitMQ 4.3.2, a denied feature stays denied until all members are stopped together"
 _GRACE_PERIOD = "clients of a lost host now wait that long, and a shorter stall costs nothing"
-REDIS_STARTS_EMPTY = "on another host it starts empty, which ends any pause of automatic actions and drops the history"
+REDIS_STARTS_EMPTY = "on another host it starts empty, which ends any pause of automatic actions"
 
 
 def file_differences(name: str, before: bytes | None, after: bytes) -> list[str]:

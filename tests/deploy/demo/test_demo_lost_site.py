@@ -28,11 +28,11 @@ def lose_and_restore(tmp_path, old_size, new_size):
         old.cwd = tmp_path / "shop"
         site = LostSite(url(old, 2))
         brokers = old.brokers()
-        history = old.run("--demo", "history")
+        history = old.json("--demo", "history")
         with site.traffic():
             site.back_up(lambda: old.run("--demo", *documented("backup")))
         assert old.brokers() == brokers
-        assert "stall" not in old.run("--demo", "history").removeprefix(history)
+        assert "stall" not in str([event for event in old.json("--demo", "history") if event not in history])
     with typed_demo(new_size) as new:
         new.cwd = tmp_path / "shop"
         print(new.series())

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.ci
 @pytest.mark.parametrize(
     ("edit", "is_said"), [({"REDIS_PLACEMENT": "node.hostname == manager2"}, True), ({"REDIS_MEMORY": "2G"}, False)]
 )
-def test_only_a_new_placement_ends_a_pause_and_drops_the_history(operator, edit, is_said):
+def test_only_a_new_placement_ends_a_pause(operator, edit, is_said):
     assert operator.up(**edit) == ["deploy redis"]
 
     assert (REDIS_STARTS_EMPTY in "\n".join(operator.said)) is is_said
