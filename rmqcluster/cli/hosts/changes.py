@@ -1,6 +1,6 @@
 """Checks and changes hosts over ssh: `check`, `up`, `rotate`, `restart`, `down` and `clean`.
 
-`clean` removes from the hosts whatever `up` has put there, with the data of the members and Redis.
+`clean` removes from the hosts whatever `up` has put there, with all data and the local restore points.
 """
 
 import secrets
@@ -13,7 +13,7 @@ from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.node.unclean_stop import killed_in_words
 from rmqcluster.cli import rollout, stopping
-from rmqcluster.cli.hosts import clients
+from rmqcluster.cli.hosts import backup_steps, clients
 from rmqcluster.cli.rollout import PlanOptions
 from rmqcluster.cli.runner import Printout, Proposal, Question, RunOptions, TypedName, carry_out, confirm
 from rmqcluster.cli.terminal import ended_in_order, say, waiting_for
@@ -127,12 +127,12 @@ def restart(target: SshTarget, options: PlanOptions) -> int:
 
 
 def down(target: SshTarget, options: RunOptions) -> int:
-    """Stop the members and Redis, also across reboots, and keep their files and data."""
+    """Stop the members, Redis and the backup service, also across reboots, and keep their files and data."""
     fleet = _contacted(target, lock=not options.only_plan)
     fleet.require_all()
 
     def stop(progress: Say) -> None:
-        for unit in (layout.UNIT, layout.REDIS_UNIT):
+        for unit in layout.UNITS_TO_STOP:
             fleet.call(fleet.hosts, "stop", unit)
         for name, was_killed in fleet.call_with_identity(fleet.started, "was_killed").items():
             if was_killed:
@@ -164,13 +164,23 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
             return code
         with ended_in_order(), waiting_for("Redis", say) as progress:
             change.restore_redis(progress)
+    backups_plan = None if edits else change.backups_plan()
+    if backups_plan:
+        backups_plan = backup_steps.checked(backups_plan, change.backups, fleet, only_plan=options.only_plan)
+        code = rollout.show(backups_plan, options, unchanged="", where=target.name)
+        if options.only_plan:
+            return code
+        with ended_in_order():
+            backup_steps.apply(target, change.backups)
     with waiting_for("the checks", say):
         plan = change.plan(remove_leftovers=options.remove_leftovers)
-    if redis_plan and plan.refusals:
-        raise OperationRefused("\n  ".join(["Redis is in place, but the rest was refused:", *plan.refusals]))
+    if (redis_plan or backups_plan) and plan.refusals:
+        done = "the backup service is changed on the hosts that answer" if backups_plan else "Redis is in place"
+        raise OperationRefused("\n  ".join([f"{done}, but the rest was refused:", *plan.refusals]))
+    plan = backup_steps.checked(plan, change.backups, fleet, only_plan=options.only_plan)
     if options.shows_offers:
         plan = with_offers(plan, fleet.project.variables, fleet.project.size, is_on_hosts=True)
-    code = rollout.show(plan, options, unchanged="up to date", where=target.name)
+    code = rollout.show(change.backups.added_to(plan), options, unchanged="up to date", where=target.name)
     if options.only_plan:
         return code
     plan = rollout.agree(plan, options)
@@ -180,13 +190,19 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
         change.platform.commit()
         change.platform.moves.update_aliases()
         if not plan.steps:
+            backup_steps.apply(
+                target, change.backups
+            )  # even if the cluster is not healthy, which is when points matter most
             with waiting_for("the members", say) as progress:
-                await_health(change.platform, progress, "there is nothing to change")
+                await_health(change.platform, progress, "the members need no change")
         plan = rollout.follow(change.platform, plan, str(UP), "the members", yes=options.yes)
         change.platform.tidy()
         if plan.steps:
+            backup_steps.apply(target, change.backups)
             with waiting_for("the members", say) as progress:
                 await_health(change.platform, progress, "the change is applied")
+    if change.backups.setup:
+        say(change.backups.setup.closing_line())
     say("\n".join(["", f"{target.name} is up. See: {STATUS}", *clients.access(fleet.project).paragraphs()]))
     return rollout.report_drift(plan, options)
 
@@ -207,7 +223,7 @@ def clean(target: SshTarget, typed_name: str | None, options: RunOptions) -> int
     outcome = stopping.outcome(target, is_deployed=bool(ours), removes_data=True) | {"paths": paths}
 
     def remove(_progress: Say) -> Printout:
-        for unit in (layout.UNIT, layout.REDIS_UNIT):
+        for unit in layout.UNITS_TO_STOP:
             fleet.call(ours, "stop", unit)
         fleet.call_with_identity(ours, "remove_belongings")
         fleet.call(ours, "remove_rmqcluster")  # last, so that an interrupted command can be repeated
@@ -227,9 +243,9 @@ def clean(target: SshTarget, typed_name: str | None, options: RunOptions) -> int
 
 
 def _removal_lines(target: SshTarget, fleet: HostFleet, paths: Mapping[str, Sequence[str]]) -> Iterator[str]:
-    yield f"This removes {target.name} and ALL ITS DATA: queues, messages, Redis and the hosts' secrets."
+    yield f"This removes {target.name} and ALL ITS DATA: queues, messages, Redis, local restore points and secrets."
     for name in fleet.hosts:
         yield f"{name}:" if name in paths else f"{name} is left alone: `up` has put nothing on it."
         yield from (f"  {printable(path)}" for path in paths.get(name, ()))
     yield from (f"Not cleaned: {reason}" for reason in fleet.failures.values())
-    yield "The packages, files that you have added on the hosts, and this directory stay."
+    yield "The packages, users, files that you have added on the hosts, points in BACKUP_TO, and this directory stay."

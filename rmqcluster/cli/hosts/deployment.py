@@ -9,17 +9,23 @@ from rmqcluster.base.config import table
 from rmqcluster.cli import rollout, routes
 from rmqcluster.cli.app_environment import AppEnvironment
 from rmqcluster.cli.deployment import ClusterDeployment, refuse_options
-from rmqcluster.cli.hosts import changes, clients, logs
+from rmqcluster.cli.hosts import changes, clients, logs, points
 from rmqcluster.cli.log_lines import LogQuery
 from rmqcluster.cli.named_cluster import running_command
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cli.validate import CheckResult
+from rmqcluster.deploy.backups import sealing
+from rmqcluster.deploy.backups.destination import Destination, DirectoryDestination
+from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.service_setup import destination_of
 from rmqcluster.deploy.hosts import layout
+from rmqcluster.deploy.hosts.backups import saved_files
 from rmqcluster.deploy.swarm.project import gitignore
 from rmqcluster.errors import (
     RmqclusterError,
 )
+from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.over_ssh import SshTarget
 
 
@@ -47,6 +53,21 @@ class SshHosts(ClusterDeployment[SshTarget]):
 
     def key_directory(self) -> Path:
         return self.target.directory
+
+    def sealed_directory(self, keys: Keys) -> bytes:
+        return sealing.seal(saved_files(self.target.project, keys), keys)
+
+    def backup_destination(self) -> Destination | None:
+        destination = self._destination()
+        return None if isinstance(destination, DirectoryDestination) else destination
+
+    def point_storages(self) -> list[ReadableStorage]:
+        destination = self._destination()
+        directories = [str(destination)] if isinstance(destination, DirectoryDestination) else []
+        return points.storages(self.target.fleet(), directories, self.backup_keys())
+
+    def _destination(self) -> Destination | None:
+        return destination_of(self.target.directory, self.target.project.variables)
 
     def keep_from_git(self, backup: Path) -> list[str]:
         return list(gitignore.protect(self.target.directory, {}, [backup]))

@@ -22,7 +22,7 @@ from rmqcluster.operate.targets.choice import observe
 _SHIPPED = (layout.CONF, layout.PLUGINS, layout.DEFINITIONS)
 _SECRETS = (COOKIE, table.REDIS_PASS.name, table.HTTP_TOKEN.name, "MQ_ADMIN_PASS", "MQ_APP1_PASS")
 _TEMPLATE = f"""\
-# The cluster's settings and secrets. Keep a copy in a safe place: no backup includes this file.
+# The cluster's settings and secrets. Restore points have a sealed copy, which only backup.key opens.
 # Add any setting of a member here, then run `rmqcluster up`.
 
 # The members' hosts, as ssh knows them: HOST or USER@HOST.
@@ -38,6 +38,8 @@ TLS=
 # The status page and all metrics need a login: see docs/http.md. The second port has TLS, if that is on.
 {table.HTTP_LOGIN.name}=true
 {table.HTTP_LOGIN_PORT.name}=15681
+# A restore point every minute. They stay on the hosts unless BACKUP_TO names s3://…, sftp://… or a directory.
+{table.BACKUP.name}=1
 
 MQ_ADMIN_USER=admin
 MQ_ADMIN_PASS=

@@ -17,6 +17,7 @@ from rmqcluster.errors import ExitCode, PlatformUnavailable, WrongArgument
 
 SEARCHED_LINES = 10_000  # of each journal, for the lines of a level above info
 POLL_SECONDS = 1.0
+BACKUP = "backup"  # stands for the backup service on all hosts
 
 
 class UnitJournal:
@@ -80,6 +81,11 @@ def _chosen(fleet: HostFleet, names: list[str]) -> dict[str, UnitJournal]:
     journals = {name: UnitJournal(fleet.facts[name].node, host, layout.UNIT) for name, host in fleet.hosts.items()}
     if fleet.redis_host:
         journals.setdefault("redis", UnitJournal("redis", fleet.hosts[fleet.redis_host], layout.REDIS_UNIT))
-    if unknown := [name for name in names if name not in journals]:
-        raise WrongArgument(f"no log of {printable(', '.join(unknown), 200)} was found. Give {', '.join(journals)}")
-    return {name: journals[name] for name in names or journals}
+    groups = {name: {name: journal} for name, journal in journals.items()}
+    labels = {name: f"{BACKUP}-{facts.host_name}" for name, facts in fleet.facts.items() if facts.backup_files}
+    if labels:
+        instances = {label: UnitJournal(label, fleet.hosts[name], layout.BACKUP_UNIT) for name, label in labels.items()}
+        groups[BACKUP] = groups.get(BACKUP, {}) | instances
+    if unknown := [name for name in names if name not in groups]:
+        raise WrongArgument(f"no log of {printable(', '.join(unknown), 200)} was found. Give {', '.join(groups)}")
+    return {label: journal for name in names or groups for label, journal in groups[name].items()}

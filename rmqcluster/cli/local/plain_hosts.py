@@ -11,7 +11,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from rmqcluster.base.commands import Command
+from rmqcluster.base.config import backup_service, host_settings
 from rmqcluster.base.config.container_setup import ContainerSetup
+from rmqcluster.base.config.sources import Reader
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.cli import connecting, in_containers, validate
 from rmqcluster.cli.app_environment import AppEnvironment
@@ -24,11 +26,13 @@ from rmqcluster.cli.parts import POSTGRES, RABBITMQ, REDIS, is_tool_call
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.cluster.control import members
+from rmqcluster.deploy.backups.destination import Destination, configured_destination
 from rmqcluster.errors import (
     OperationRefused,
     RmqclusterError,
     WrongArgument,
 )
+from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.broker_choice import members_cookie
 from rmqcluster.operate.targets.local import HostsTarget
 
@@ -85,6 +89,20 @@ class PlainHosts(LocalDeployment[HostsTarget]):
 
     def member_names(self) -> list[str]:
         return list(members.known(self.target.session.store.snapshot()))
+
+    def key_directory(self) -> Path | None:
+        is_member = host_settings.settings_file(os.environ) == host_settings.HOST_FILE
+        return host_settings.HOST_FILE.parent if is_member else None
+
+    def backup_destination(self) -> Destination | None:
+        return configured_destination(Reader(os.environ, host_settings.settings_file(os.environ), lenient=True).values)
+
+    def point_storages(self) -> list[ReadableStorage]:
+        """Return only this host's local points, since no other host can be reached."""
+        from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
+
+        volume = Path(str(backup_service.VOLUME.default))
+        return [DirectoryStorage(volume)] if self.key_directory() and volume.exists() else []
 
     def directory_for_init(self, typed: Path | None) -> Path:
         self._refuse_inside_stack()

@@ -12,6 +12,7 @@ from rmqcluster.base.text import Say
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.hosts import certificates, firewall, layout, preflight, redis_service, release
+from rmqcluster.deploy.hosts.backups import HostBackups
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.platform import HostsPlatform
 from rmqcluster.deploy.hosts.wanted import WantedHosts
@@ -40,7 +41,8 @@ class HostsChange:
         self._wanted = WantedHosts(
             project, release.running(), files, mode, certificates.issue(fleet, mode, renew=renew)
         )
-        self.platform = HostsPlatform(fleet, self._wanted, say)
+        self.backups = HostBackups(fleet, self._wanted)
+        self.platform = HostsPlatform(fleet, self._wanted, say, self.backups.follow_member)
         self._refusals = [*preflight.founding_refusals(fleet), *preflight.host_refusals(fleet, self._wanted)]
         self._refusals = self._refusals or [*self.platform.moves.refusals()]
         if not reuse_secrets:
@@ -75,6 +77,23 @@ class HostsChange:
         if names := Retry(RECONNECT_SECONDS, 1.0).until_gone(missing):
             say(f"not registered in it yet: {', '.join(names)}. See: {STATUS}")
         self._fleet.refresh()
+
+    def backups_plan(self) -> RolloutPlan | None:
+        """Return the plan for the backup service on the hosts that answer, while others do not. Otherwise None.
+
+        It is also None if a member would change, since points would then have a directory that is not in effect.
+        """
+        fleet, wanted = self._fleet, self._wanted
+        if self._refusals or not fleet.started or not preflight.unreachable(fleet):
+            return None
+        for name in fleet.wanted:
+            facts = fleet.facts[name]
+            comparisons = (wanted.differences, wanted.other_definitions, wanted.other_applications, wanted.renewals)
+            if fleet.origins(name) or any(line for compare in comparisons for line in compare(facts)):
+                return None
+        plan = self.backups.added_to(RolloutPlan())
+        afterwards = f"This leaves out {', '.join(fleet.failures)}. Once all hosts answer, type again:  {UP}"
+        return replace(plan, afterwards=(afterwards,)) if plan.steps else None
 
     def checked(self, *, everywhere: bool = False) -> RolloutPlan:
         """Make the checks that need no running cluster, and return a plan with only their refusals and warnings."""

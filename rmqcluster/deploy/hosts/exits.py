@@ -14,8 +14,9 @@ LOG_LINES = 10  # about half of them are systemd's own
 def exit_lines(fleet: HostFleet) -> Iterator[str]:
     """Yield the report for the hosts that have answered. It is empty if no service fails."""
     for name, facts in sorted(fleet.facts.items()):
-        for unit, state in ((layout.REDIS_UNIT, facts.redis), (layout.UNIT, facts.member)):
-            is_deployed = unit in facts.files or unit in facts.redis_files
+        states = {layout.REDIS_UNIT: facts.redis, layout.UNIT: facts.member, layout.BACKUP_UNIT: facts.backup}
+        for unit, state in states.items():
+            is_deployed = unit in {*facts.files, *facts.redis_files, *facts.backup_files}
             if is_deployed and (fault := _fault(state)):
                 yield f"{unit} on {name} {fault}. Its last words:"
                 yield from (f"  | {printable(line, 400)}" for line in _last_lines(fleet, name, unit))

@@ -43,6 +43,15 @@ class UnitState:
 
 
 @dataclass(frozen=True, slots=True)
+class HostPython:
+    """What decides which compiled libraries run with a host's Python."""
+
+    version: str  # such as 3.11
+    machine: str
+    glibc_minor: int  # 36 for glibc 2.36, and 0 without glibc
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterRecord:
     """What a later command needs to know, on whichever machine it runs. Every host has a copy."""
 
@@ -69,6 +78,7 @@ class HostFacts:
 
     node: str  # the node name that a member has here with the wanted settings
     python: str
+    interpreter: HostPython
     needs: Sequence[str]  # what the operator has to install
     installed_version: str | None
     disk_version: str | None  # of the RabbitMQ that last booted here
@@ -83,6 +93,9 @@ class HostFacts:
     redis_server: Sequence[str]  # the installed program and its user, or nothing
     redis_files: FileSet = field(repr=False)
     redis_host: str  # where its member looks for the Redis that `up` runs
+    backup: UnitState
+    backup_files: FileSet = field(repr=False)
+    sealed_fingerprint: str  # of the operator's directory, as the backup service has it
     cluster: ClusterRecord
     start: StartRecord
     is_moving: bool = False  # the wanted settings have its data copied to another directory
@@ -94,7 +107,8 @@ class HostFacts:
     def from_json(cls, document: Mapping[str, Any]) -> "HostFacts":
         """Build the facts from an agent's answer. Fields that a later release has added to a record are ignored."""
         values = {**document, "data": DataCopy.from_json(document["data"])}
-        for name in ("member", "package_broker", "redis"):
+        values["interpreter"] = HostPython(**document["interpreter"])
+        for name in ("member", "package_broker", "redis", "backup"):
             values[name] = UnitState(**document[name])
         for name, record in (("cluster", ClusterRecord), ("start", StartRecord)):
             known = {known_field.name for known_field in fields(record)}

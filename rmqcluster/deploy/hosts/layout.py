@@ -14,6 +14,11 @@ START_RECORD = HOME / "start.json"
 REDIS_HOST_FILE = HOME / "redis-host"
 REDIS_HOME = HOME / "redis"
 REDIS_DATA = PurePosixPath("/var/lib/rmqcluster-redis")
+BACKUP_HOME = HOME / "backup"
+SEALED_DIRECTORY = BACKUP_HOME / "directory.age"
+SEALED_FINGERPRINT = BACKUP_HOME / "directory.fingerprint"
+LOCAL_POINTS = PurePosixPath("/var/lib/rmqcluster/points")  # has a repository for each key
+ARRIVING_POINTS = LOCAL_POINTS.with_name("arriving-points")  # from the former host of a member that moves
 HOSTS_FILE = PurePosixPath("/etc/hosts")
 NSSWITCH = PurePosixPath("/etc/nsswitch.conf")
 BROKER_HOME = PurePosixPath("/var/lib/rabbitmq")
@@ -36,6 +41,15 @@ REDIS_CERTIFICATE = "redis.pem"
 REDIS_REPAIR = "repair.sh"
 REDIS_ACCESS = "access"  # lists the passwords' hashes, the ports and the certificate that Redis was started with
 REDIS_UNIT = "rmqcluster-redis.service"
+BACKUP_ENV = "settings.env"
+BACKUP_KEY = "points.key"
+BACKUP_SSH_KEY = "sftp.key"
+BACKUP_CERTIFICATES = "certificates.json"  # the hashes of those that the service was started with
+BACKUP_LAUNCHER = "launcher"
+BACKUP_UNIT = "rmqcluster-backup.service"
+BACKUP_USER = "rmqcluster-backup"
+BACKUP_USER_ID = 60772  # used where it is free, so that all hosts can write to a directory that they share
+UNITS_TO_STOP = (BACKUP_UNIT, UNIT, REDIS_UNIT)  # each before those that it uses
 ALIASES = "aliases"
 ALIAS_SCRIPT = "aliases.py"
 ALIAS_UNIT = "rmqcluster-aliases.service"
@@ -73,6 +87,12 @@ MEMBER_FILES = {
 REDIS_FILES = {
     **{name: ManagedFile(REDIS_HOME / name) for name in (REDIS_CONF, REDIS_CERTIFICATE, REDIS_ACCESS, REDIS_REPAIR)},
     REDIS_UNIT: ManagedFile(UNITS / REDIS_UNIT, 0o644),
+}
+BACKUP_FILES = {
+    **{name: ManagedFile(BACKUP_HOME / name, 0o600) for name in (BACKUP_ENV, BACKUP_KEY, BACKUP_SSH_KEY)},
+    BACKUP_CERTIFICATES: ManagedFile(BACKUP_HOME / BACKUP_CERTIFICATES, 0o600),
+    BACKUP_LAUNCHER: ManagedFile(BACKUP_HOME / BACKUP_LAUNCHER, 0o755),
+    BACKUP_UNIT: ManagedFile(UNITS / BACKUP_UNIT, 0o644),
 }
 ALIAS_FILES = {
     **{name: ManagedFile(HOME / name, 0o644) for name in (ALIASES, ALIAS_SCRIPT)},

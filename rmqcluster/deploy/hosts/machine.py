@@ -7,7 +7,7 @@ Files are replaced one by one, each atomically, and only while their service is 
 import fcntl
 import json
 import os
-import pwd
+import platform
 import shutil
 import sys
 import tempfile
@@ -17,7 +17,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from importlib import import_module
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Any
 
 from rmqcluster.base.atomic import delete, write_file
@@ -28,15 +28,15 @@ from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings, TlsSettings
 from rmqcluster.base.process.privileges import BROKER_USER
 from rmqcluster.base.retry import Retry
-from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.node import move_mark
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.unclean_stop import UncleanMark
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.cluster.core.disk import Disk
 from rmqcluster.deploy.hosts import aliases, layout
+from rmqcluster.deploy.hosts.backup_requests import BackupRequests
 from rmqcluster.deploy.hosts.data_move import DataMove, TransferProcess
-from rmqcluster.deploy.hosts.facts import FileSet, digest, identity_in
+from rmqcluster.deploy.hosts.facts import FileSet, HostPython, digest, identity_in
 from rmqcluster.deploy.hosts.layout import ManagedFile
 from rmqcluster.deploy.hosts.network import NetworkRequests, alias_files, prefers_hosts_file
 from rmqcluster.deploy.hosts.systemd import Systemd
@@ -52,13 +52,12 @@ POLL_SECONDS = 0.1
 COPY_SECONDS = 10.0  # of one request
 
 
-class Machine(NetworkRequests):
+class Machine(NetworkRequests, BackupRequests):
     """The host on which this process runs. `resources` holds its lock and its temporary files."""
 
     def __init__(self, resources: ExitStack, systemd: Systemd, root: Path = Path("/")) -> None:
+        super().__init__(systemd, root)
         self._resources = resources
-        self._systemd = systemd
-        self._root = root
         self._copying: Iterator[int] | None = None
         self._transfer: TransferProcess | None = None
 
@@ -94,10 +93,12 @@ class Machine(NetworkRequests):
         disk = Disk(has_data=False) if data.role is Role.ARRIVING else DataVolume(present).read()
         own_name = self._own_name(identity)
         files = self._read(layout.MEMBER_FILES)
-        member, package_broker, redis = self._systemd.states(layout.UNIT, layout.PACKAGE_UNIT, layout.REDIS_UNIT)
+        units = (layout.UNIT, layout.PACKAGE_UNIT, layout.REDIS_UNIT, layout.BACKUP_UNIT)
+        member, package_broker, redis, backup = self._systemd.states(*units)
         return {
             "node": settings.node,
             "python": sys.executable,
+            "interpreter": _interpreter(),
             "needs": needs,
             "installed_version": version,
             "disk_version": disk.marker.version if disk.marker else None,
@@ -112,6 +113,9 @@ class Machine(NetworkRequests):
             "redis_server": self._redis_server(),
             "redis_files": self._read(layout.REDIS_FILES),
             "redis_host": (self._content(layout.REDIS_HOST_FILE) or b"").decode(errors="replace").strip(),
+            "backup": backup,
+            "backup_files": self._read(layout.BACKUP_FILES),
+            "sealed_fingerprint": (self._content(layout.SEALED_FINGERPRINT) or b"").decode(errors="replace"),
             "cluster": self._record(layout.CLUSTER_RECORD),
             "start": self._record(layout.START_RECORD),
             "is_moving": is_moving,
@@ -242,12 +246,6 @@ class Machine(NetworkRequests):
             raise ConfigurationError(f"the files in {layout.PREVIOUS} are gone. Undo the edit, and deploy it again")
         self._restart(files, self._record(layout.PREVIOUS / layout.START_RECORD.name) | {"revision": revision})
 
-    def stop(self, unit: str) -> None:
-        """Stop a service, and keep it from starting at a boot."""
-        self._systemd.stop(unit)
-        if self._path(layout.UNITS / unit).exists():
-            self._systemd.disable(unit)
-
     def was_killed(self, identity: Mapping[str, str]) -> bool:
         """Tell whether the stopped member's broker did not finish its shutdown."""
         settings = self._move_to(identity).present
@@ -255,6 +253,7 @@ class Machine(NetworkRequests):
 
     def remove_member(self) -> None:
         """Stop the member and delete its files. Its data stays, with the record of the cluster that it belongs to."""
+        self.remove_backups()
         self.stop(layout.UNIT)
         self.set_aliases({})
         self._write(layout.START_RECORD, None)
@@ -280,8 +279,9 @@ class Machine(NetworkRequests):
         self._write(layout.REDIS_HOST_FILE, f"{host}\n".encode(), 0o644)
 
     def prune_releases(self, current: str) -> None:
-        """Delete the copies of rmqcluster, except `current` and those of the member's present and previous files."""
-        launchers = (layout.MEMBER_FILES[layout.LAUNCHER].path, layout.PREVIOUS / layout.LAUNCHER)
+        """Delete the copies of rmqcluster and of libraries, except `current` and those that a launcher names."""
+        launchers = [layout.MEMBER_FILES[layout.LAUNCHER].path, layout.PREVIOUS / layout.LAUNCHER]
+        launchers.append(layout.BACKUP_FILES[layout.BACKUP_LAUNCHER].path)
         in_use = b"".join(self._content(path) or b"" for path in launchers)
         for release in list(self._path(layout.RELEASES).glob("[!.]*")):
             if release.name != current and release.name.encode() not in in_use:
@@ -295,7 +295,7 @@ class Machine(NetworkRequests):
         return [str(path) for path in paths if path.exists()]
 
     def remove_belongings(self, identity: Mapping[str, str]) -> None:
-        """Delete the data, files and units of the stopped member and Redis."""
+        """Delete the data, files and units of the stopped member, Redis and backup service."""
         self.set_aliases({})
         for path in self._belongings(identity):
             delete(path)
@@ -305,7 +305,8 @@ class Machine(NetworkRequests):
         """Delete the cluster's record and all releases, also the one that this agent runs."""
         for path in (layout.CLUSTER_RECORD, layout.RELEASES):
             delete(self._path(path))
-        for directory in (layout.MEMBER_FILES[layout.CA].path.parent, layout.REDIS_HOME, layout.HOME):
+        issued = layout.MEMBER_FILES[layout.CA].path.parent
+        for directory in (layout.LOCAL_POINTS.parent, issued, layout.REDIS_HOME, layout.HOME):
             with suppress(OSError):  # the operator's own files stay
                 self._path(directory).rmdir()
 
@@ -319,7 +320,13 @@ class Machine(NetworkRequests):
         records = (layout.REDIS_DATA, layout.PREVIOUS, layout.START_RECORD, layout.REDIS_HOST_FILE)
         file_sets = (layout.ALIAS_FILES, layout.REDIS_FILES, layout.MEMBER_FILES)
         managed = (file.path for files in file_sets for file in files.values())
-        return [*data, *cookies, *map(self._path, (*records, *managed))]
+        of_backups = (
+            layout.LOCAL_POINTS,
+            layout.ARRIVING_POINTS,
+            layout.BACKUP_HOME,
+            layout.UNITS / layout.BACKUP_UNIT,
+        )
+        return [*data, *cookies, *map(self._path, (*of_backups, *records, *managed))]
 
     def _move_to(self, identity: Mapping[str, str]) -> DataMove:
         """Return the way from the settings on this host, if it has any, to those with this identity."""
@@ -362,44 +369,8 @@ class Machine(NetworkRequests):
                     return [program, user]
         return []
 
-    def _user_id(self, user: str) -> int:
-        return _account(user).pw_uid
 
-    def _group_of(self, user: str) -> int:
-        return _account(user).pw_gid
-
-    def _path(self, path: PurePosixPath) -> Path:
-        return self._root / path.relative_to("/")
-
-    def _content(self, path: PurePosixPath) -> bytes | None:
-        with suppress(FileNotFoundError):
-            return self._path(path).read_bytes()
-        return None
-
-    def _read(self, managed: Mapping[str, ManagedFile]) -> dict[str, bytes]:
-        return {name: content for name, file in managed.items() if (content := self._content(file.path)) is not None}
-
-    def _record(self, path: PurePosixPath) -> dict[str, Any]:
-        with suppress(ValueError):
-            if isinstance(record := parse_json(self._content(path) or b"{}"), dict):
-                return record
-        raise ConfigurationError(f"{path} is damaged. Delete it, and `up` writes it anew")
-
-    def _replace(self, managed: Mapping[str, ManagedFile], files: FileSet, group: int) -> None:
-        for name, file in managed.items():
-            self._write(file.path, files.get(name), file.mode, group)
-
-    def _write(self, path: PurePosixPath, content: bytes | None, mode: int = 0o600, group: int = -1) -> None:
-        """Replace a file, or delete it if `content` is None."""
-        if content is None:
-            self._path(path).unlink(missing_ok=True)
-        else:
-            self._path(path).parent.mkdir(parents=True, exist_ok=True)
-            write_file(self._path(path), content, mode, (-1, group))
-
-
-def _account(user: str) -> pwd.struct_passwd:
-    try:
-        return pwd.getpwnam(user)
-    except KeyError:
-        raise ConfigurationError(f"there is no user {user}. Install the package that creates it") from None
+def _interpreter() -> HostPython:
+    library, version = platform.libc_ver()
+    glibc_minor = int(version.split(".")[1]) if library == "glibc" else 0
+    return HostPython(f"{sys.version_info.major}.{sys.version_info.minor}", platform.machine(), glibc_minor)

@@ -157,11 +157,25 @@ class SshMoves:
                 if fleet.facts[member].data.role is not Role.UNMARKED or fleet.holder(member) != member:
                     raise CommandFailed(f"{member} has not finished its move. Type:  {UP}")
                 transfer.run(self._end(origin), MoveAction.DISCARD)
-                for unit in (layout.UNIT, layout.REDIS_UNIT):
+                for unit in layout.UNITS_TO_STOP:
                     fleet.hosts[origin].call("stop", unit)
+                self._bring_points(origin, member)
                 fleet.call_with_identity([origin], "remove_belongings")
                 fleet.hosts.pop(origin).call("remove_rmqcluster")
                 del fleet.facts[origin]
+
+    def _bring_points(self, origin: str, member: str) -> None:
+        """Copy the local restore points of a host that is about to be cleared to its member's new host."""
+        fleet = self._fleet
+        source, target = fleet.hosts[origin], fleet.hosts[member]
+        names = source.call("local_points")
+        # If a move was given up, the member's own host has the points that count.
+        if not names or fleet.facts[member].backup_files:
+            return
+        self._say(f"copying the restore points of {fleet.facts[origin].host_name} to {fleet.facts[member].host_name}")
+        for name in names:
+            target.call("receive_point", name, source.call("read_point", str(layout.LOCAL_POINTS), name))
+        target.call("accept_points")
 
     def _moving(self) -> list[str]:
         return [member for member in self._fleet.wanted if self._fleet.holder(member) != member]

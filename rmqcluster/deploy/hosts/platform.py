@@ -6,7 +6,7 @@ what a rollout stores about an unfinished change, is kept on every host.
 
 import os
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from rmqcluster.base.amounts import mebibytes
@@ -40,7 +40,14 @@ FAILURE_LINES = 12
 class HostsPlatform:
     """Carries out a rollout on hosts. If `wanted` is None, the members are wanted as they are, as for a restart."""
 
-    def __init__(self, fleet: HostFleet, wanted: WantedHosts | None, say: Say = lambda _: None) -> None:
+    def __init__(
+        self,
+        fleet: HostFleet,
+        wanted: WantedHosts | None,
+        say: Say = lambda _: None,
+        after_deploying: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        self._after_deploying = after_deploying  # is called with the name of each member that has got new files
         self._say = say
         self._fleet = fleet
         self._wanted = wanted
@@ -262,6 +269,7 @@ class HostsPlatform:
         # A member that is leaving keeps the size that it was started with.
         overrides = {} if name in fleet.wanted else {table.SIZE.name: str(facts.reader.value(table.SIZE))}
         host.call("deploy", self._wanted.files_of(facts, overrides), self._new_revision(), fleet.identity(name))
+        self._after_deploying(name)
 
     def _new_revision(self) -> str:
         revision = secrets.token_hex(8)

@@ -30,7 +30,7 @@ _LAUNCHER = """\
 #!{python} -I
 import sys
 
-sys.path.insert(0, "{directory}")
+{path}
 from rmqcluster.__main__ import main
 
 sys.exit(main())
@@ -55,9 +55,10 @@ class PackedRelease:
                 archive.writestr(name, content)
         return buffer.getvalue()
 
-    def launcher(self, python: str) -> bytes:
-        """Return the script that is the command `rmqcluster` on a host with this interpreter."""
-        return _LAUNCHER.format(python=python, directory=self.directory).encode()
+    def launcher(self, python: str, *libraries: PurePosixPath) -> bytes:
+        """Return the script that is the command `rmqcluster` on a host with this interpreter, and these libraries."""
+        path = "\n".join(f'sys.path.insert(0, "{directory}")' for directory in (*libraries, self.directory))
+        return _LAUNCHER.format(python=python, path=path).encode()
 
 
 def started_by(launcher: bytes) -> str:

@@ -47,6 +47,10 @@ class Systemd:
         """Forbid starting a unit, from the next `start` of any other on."""
         _run("systemctl", "mask", "--no-reload", unit)
 
+    def add_user(self, name: str, preferred_id: int) -> None:
+        """Create a system user with a group of the same name, unless it exists. If the ID is taken, it gets another."""
+        _run("systemd-sysusers", "--inline", f"u {name} {preferred_id}")
+
     def journal(self, unit: str, count: int | None, since: int, cursor: str) -> list[dict[str, Any]]:
         """Return a unit's entries after `cursor`, or else the last `count` of those since a Unix time."""
         selection = [f"--after-cursor={cursor}"] if cursor else [f"--lines={count}" if count else f"--since=@{since}"]
@@ -63,8 +67,13 @@ def waiting_for_mount(unit: str, directory: str) -> str:
     """Return the text of a member's unit that also requires the mount of this directory, if one is given."""
     if not directory:
         return unit
-    escaped = directory.replace("%", "%%").replace("\\", "\\\\").replace('"', '\\"')
-    return unit.replace("\nRequiresMountsFor=", f'\nRequiresMountsFor="{escaped}" ', 1)
+    return unit.replace("\nRequiresMountsFor=", f"\nRequiresMountsFor={quoted_path(directory)} ", 1)
+
+
+def quoted_path(path: str) -> str:
+    """Return a path as one item of a list in a unit."""
+    escaped = path.replace("%", "%%").replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'
 
 
 def _run(*argv: str) -> str:

@@ -75,6 +75,9 @@ class MockHost(Systemd):
     def mask(self, unit):
         self.write(layout.UNITS / unit, "")
 
+    def add_user(self, name, preferred_id):
+        pass
+
     def journal(self, unit, count, since, cursor):
         return [{"at": 1.0, "text": f"the last words of {unit}", "cursor": "1"}]
 
