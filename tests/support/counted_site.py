@@ -12,12 +12,15 @@ the one before it, so all of them hold old messages, and some are always on the 
 """
 
 import itertools
+import os
 import ssl
+import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from functools import partial
+from unittest import mock
 from urllib.parse import urlsplit
 
 import pika
@@ -54,7 +57,14 @@ class CountedSite:
                     channel.basic_publish("", queue, PADDING, _properties(number))
                 self._await_count(channel, queue, count)
         self.confirmed_at = dict.fromkeys(range(BACKLOG), time.monotonic())
-        celery_shop.submit(self.urls[0], "quorum")
+        with self._celery_trusting():
+            celery_shop.submit(self.urls[0], "quorum")
+
+    @contextmanager
+    def _celery_trusting(self):
+        with tempfile.NamedTemporaryFile("w") as file, mock.patch.dict(os.environ, SSL_CERT_FILE=file.name):
+            print(self._ca or "", file=file, flush=True)
+            yield
 
     @contextmanager
     def _channel(self):
@@ -158,7 +168,8 @@ class CountedSite:
         assert promised - set(events) == set()
         assert list(dict.fromkeys(events)) == sorted(set(events))
         assert self._take_all(LETTERS) == list(range(LETTER_COUNT))
-        assert celery_shop.work_off(self.urls[0], "quorum", directory) == celery_shop.ALL_DONE
+        with self._celery_trusting():
+            assert celery_shop.work_off(self.urls[0], "quorum", directory) == celery_shop.ALL_DONE
 
     def _take_all(self, queue, arguments=None):
         """Return the numbers in a queue, up to a last message that is sent for that purpose."""
