@@ -10,9 +10,11 @@ import pytest
 
 from rmqcluster.cli.main import run
 from rmqcluster.cli.maintain import lost_site, restore, restore_progress
+from rmqcluster.cli.runner import RunOptions
 from rmqcluster.deploy.backups import new_site, sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles, SavedFile
 from rmqcluster.deploy.backups.keys import Keys, read_keys
+from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
 from rmqcluster.errors import NotRunning, OperationRefused
 from rmqcluster.operate.backup import archive
 from rmqcluster.operate.backup.archive import Manifest
@@ -113,3 +115,13 @@ def test_a_cluster_that_still_makes_points_is_not_restored_a_second_time():
     lost_site._check_source_is_lost(listed(7, "old"), listed(8, "restored"))
     with pytest.raises(OperationRefused, match="still runs"):
         lost_site._check_source_is_lost(listed(7, "old"), listed(8, "old"))
+
+
+def test_a_backup_service_that_cannot_be_deployed_does_not_hold_up_the_restore(tmp_path, monkeypatch, capsys):
+    def up(*_):
+        raise BackupsNotDeployed("pip cannot download pyrage")
+
+    monkeypatch.chdir(tmp_path)
+    lost_site._deploy(SimpleNamespace(up=up), RunOptions(yes=True))
+
+    assert "warning: pip cannot download pyrage" in capsys.readouterr().err

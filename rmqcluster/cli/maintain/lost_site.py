@@ -22,6 +22,8 @@ from rmqcluster.deploy.backups import new_site, sealing
 from rmqcluster.deploy.backups.cluster_files import ENV, ClusterFiles
 from rmqcluster.deploy.backups.destination import DirectoryDestination, SftpDestination
 from rmqcluster.deploy.backups.keys import Keys, ensure_keys
+from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
+from rmqcluster.deploy.hosts.new_site import over_ssh
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.project import gitignore
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, WrongArgument
@@ -81,7 +83,7 @@ def _write_directory(
 
 def _for_these_hosts(saved: ClusterFiles, hosts: str | None) -> ClusterFiles:
     if new_site.is_over_ssh(saved):
-        return new_site.over_ssh(saved, hosts, secrets.token_urlsafe())
+        return over_ssh(saved, hosts, secrets.token_urlsafe())
     if hosts is not None:
         raise WrongArgument("the saved cluster is a stack, so it takes no --hosts. Type this on a manager of a Swarm")
     with closing(Engine(os.environ)) as engine:
@@ -94,6 +96,9 @@ def _deploy(deployment: AnyDeployment, run: RunOptions) -> None:
         if Path(COMPOSE).exists() and deployment.build():
             raise CommandFailed("the images were not built")
         code = deployment.up(PlanOptions(yes=run.yes, offers_correction=True), {})
+    except BackupsNotDeployed as error:
+        say(f"warning: {error}\nThe restore goes on.", err=True)
+        return
     except RmqclusterError as error:
         error.args = (f"{error}\nNothing is restored yet. Once that is corrected, type the same restore command again",)
         raise
