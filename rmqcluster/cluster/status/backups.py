@@ -32,7 +32,7 @@ _OBSTACLES: dict[str, tuple[str, str]] = {
     ),
     ObstacleKind.RESTORING: (
         "a restore has not ended",
-        "wait for the restore. If it was interrupted, repeat it, or give it up with its option --abandon",
+        Advice("wait for the restore. If it was interrupted, repeat it, or give it up: ", Command("restore --abandon")),
     ),
     ObstacleKind.DESTINATION: (
         "the destination fails",

@@ -75,7 +75,7 @@ def test_a_fact_takes_one_line_and_is_no_warning(reading, line):
     ("points", "cause", "remedy"),
     [
         (record(600, obstacle=Obstacle(ObstacleKind.DESTINATION, "it is full")), "fails (it is full)", "make room"),
-        (record(600, obstacle=Obstacle(ObstacleKind.RESTORING)), "a restore has not ended", "--abandon"),
+        (record(600, obstacle=Obstacle(ObstacleKind.RESTORING)), "a restore has not ended", "restore --abandon"),
         (record(600, obstacle=Obstacle("of a later release", "why")), "service fails (why)", "logs backup"),
         (record(600), "still being made", "faster destination"),
         (record(600, renewed_at=NOW - 590, obstacle=Obstacle(ObstacleKind.BLANK)), "silent for 9m50s", "rmqcluster up"),

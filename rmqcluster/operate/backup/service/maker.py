@@ -13,13 +13,13 @@ from rmqcluster.cluster.core.versions import series
 from rmqcluster.deploy.backups.destination import DirectoryDestination
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate.backup.archive import Manifest
-from rmqcluster.operate.backup.batches import MESSAGE_SERIES, Omission
+from rmqcluster.operate.backup.batches import MESSAGE_SERIES, READABLE_TYPES, Omission
 from rmqcluster.operate.backup.connection import Brokers
 from rmqcluster.operate.backup.contents import Inventory, QueueName
 from rmqcluster.operate.backup.cut import cut
 from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.message_choice import BacklogSurvey, DiskSpace
-from rmqcluster.operate.backup.message_saving import PROPERTIES_BYTES, READABLE_TYPES, schedulers_queues
+from rmqcluster.operate.backup.message_saving import PROPERTIES_BYTES, schedulers_queues
 from rmqcluster.operate.backup.points.draft import Draft
 from rmqcluster.operate.backup.points.opening import open_storage
 from rmqcluster.operate.backup.points.point import PointContents
