@@ -5,7 +5,9 @@ import re
 import pytest
 
 from rmqcluster.deploy.demo import node, setups
-from tests.integration.mqtt_client import (
+from tests.support.clusters.cluster import PROJECT
+from tests.support.common import PATIENCE_SECONDS, never, series_with_khepri, wait_until
+from tests.support.mqtt_client import (
     PACKET_ID,
     PINGREQ,
     PINGRESP,
@@ -18,8 +20,6 @@ from tests.integration.mqtt_client import (
     session,
     text,
 )
-from tests.support.clusters.cluster import PROJECT
-from tests.support.common import PATIENCE_SECONDS, never, series_with_khepri, wait_until
 
 QUORUM_VHOST = {"RMQCLUSTER_QUORUM_VHOSTS": "app1"}
 

@@ -15,7 +15,9 @@ from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.deploy.demo import layout, tcp_ports
-from tests.integration.mqtt_client import (
+from tests.support.clusters.cluster import HOST, PERSISTENT
+from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
+from tests.support.mqtt_client import (
     PACKET_ID,
     PUBACK,
     PUBLISH_QOS_1,
@@ -26,8 +28,6 @@ from tests.integration.mqtt_client import (
     session,
     text,
 )
-from tests.support.clusters.cluster import HOST, PERSISTENT
-from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 SECONDS, RETAIN = PATIENCE_SECONDS, 1

@@ -13,17 +13,19 @@ from rmqcluster.broker.http import api_path
 from rmqcluster.cli.main import run as run_command
 from rmqcluster.deploy.demo import setups
 from rmqcluster.errors import CommandFailed
+from rmqcluster.operate.backup.archive import Archive
 from rmqcluster.operate.backup.message_progress import BatchOperator
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.session import Session
-from tests.integration.mqtt_client import CLEAN, CONNACK, CONNECT, PACKET_ID, PUBACK, PUBLISH_QOS_1, receive, send, text
 from tests.operate.transfer.transfer_rig import QUORUM, Place, numbered
 from tests.support.clusters.cluster import HOST, Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.mqtt_client import CLEAN, CONNACK, CONNECT, PACKET_ID, PUBACK, PUBLISH_QOS_1, receive, send, text
 
 pytestmark = pytest.mark.slow
 PLUGINS = "[rabbitmq_management,rabbitmq_mqtt,rabbitmq_shovel,rabbitmq_federation].\n"
 STREAM = {"x-queue-type": "stream"}
+DAY_MS = 86_400_000
 NUMBERS = itertools.count()
 
 
@@ -252,6 +254,8 @@ CHUNKS = """{ok, Member} = rabbit_stream_coordinator:local_pid(map_get(name, amq
             [[Offset, Time] || map_get(type, Header) =:= 0] ++ Again(Next);
         _ -> [] end end,
     Read(Log)"""
+HAS_REPLICA = """case rabbit_stream_coordinator:local_pid(map_get(name, amqqueue:get_type_state(Q))) of
+    {ok, Member} -> is_process_alive(Member); _ -> false end"""
 KILL_LEADER = """{ok, _, {Name, Node}} = ra:members(amqqueue:get_pid(Q)),
     exit(erpc:call(Node, erlang, whereis, [Name]), kill)"""
 MOVE_LEADER = """Other = hd(lists:delete(node(amqqueue:get_pid(Q)), [node() | nodes()])),
@@ -281,6 +285,7 @@ def test_a_stream_keeps_its_offsets_and_times_and_those_that_consumers_have_stor
     assert "higher by" not in shop.restore()
 
     for _ in range(2):
+        wait_until(lambda: shop.evaluate(HAS_REPLICA, "events"), PATIENCE_SECONDS, "the local replica runs")
         assert shop.events("events", "first", len(events)) == events
         assert shop.events("events", 691, 1) == [next(event for event in events if event[0] >= 691)]
         assert shop.evaluate(STORED, "events") == {"reader": 690}
@@ -289,6 +294,38 @@ def test_a_stream_keeps_its_offsets_and_times_and_those_that_consumers_have_stor
         shop.reconnect()
     shop.channel.basic_publish("", "events", b"3000")
     assert shop.events("events", events[-1][0] + 1, 1)[0][1] == 3000
+
+
+def aged(records, offsets, milliseconds):
+    """Returns the records as those of a stream that has had so many more entries, so much earlier."""
+    changed = bytearray(records)
+    start = 0
+    while start < len(changed):
+        form, size = struct.unpack_from(">BI", changed, start)
+        if form == 5:
+            offset, time = struct.unpack_from(">Qq", changed, start + 5)
+            struct.pack_into(">Qq", changed, start + 5, offset + offsets, time - milliseconds)
+        start += 5 + size
+    return bytes(changed)
+
+
+def test_an_old_stream_keeps_huge_offsets_and_its_maximum_age_removes_nothing_at_once(shop, monkeypatch):
+    shop.queue("events", STREAM | {"x-max-age": "1D", "x-stream-max-segment-size-bytes": 10_000}, numbered(3000))
+    shop.back_up()
+    events = [(offset + 2**33, number) for offset, number in shop.events("events", "first", 3000)]
+    shop.lose()
+    batches = Archive.batches
+
+    def aged_batches(*arguments):
+        return (batch._replace(records=aged(batch.records, 2**33, 2 * DAY_MS)) for batch in batches(*arguments))
+
+    monkeypatch.setattr(Archive, "batches", aged_batches)
+
+    shop.restore()
+
+    assert shop.events("events", "first", 3000) == events
+    age_ms = shop.evaluate("erlang:system_time(millisecond)", "events") - shop.evaluate(CHUNKS, "events")[0][1]
+    assert DAY_MS // 2 < age_ms < DAY_MS
 
 
 def test_a_stream_that_has_entries_gets_translated_offsets_and_keeps_its_own(shop):
