@@ -134,13 +134,10 @@ class Archive:
         except (OSError, *_UNREADABLE) as error:
             raise CommandFailed(f"{MESSAGES} cannot be read from the backup: {error}") from error
 
-    def count_messages(self, skipped: int = 0) -> list[int]:
-        """Check every batch, and return each saved queue's number of messages after the first `skipped` batches.
-
-        Raises UnusableBackup.
-        """
+    def count_messages(self) -> list[int]:
+        """Check every batch, and return each saved queue's number of messages. Raises UnusableBackup."""
         try:
-            return count_messages(self._batches(), self.saved_queues or (), skipped)
+            return count_messages(self._batches(), self.saved_queues or ())
         except (OSError, *_UNREADABLE) as error:
             raise UnusableBackup(f"the backup's messages cannot be read ({printable(str(error), 200)})") from error
 
@@ -217,7 +214,7 @@ def read_back(file: IO[bytes], path: Path, key: Key | None) -> None:
         for _ in backup.dump() if backup.manifest.database else ():
             pass  # Read to the end, where zipfile checks the CRC.
         if backup.saved_queues is not None:
-            count_messages(backup.batches(), backup.saved_queues, 0)
+            count_messages(backup.batches(), backup.saved_queues)
     except (CommandFailed, *_UNREADABLE) as error:
         raise CommandFailed(f"{path} was not written, as it could not be restored: {error}") from error
 

@@ -33,8 +33,8 @@ class Backup(Protocol):
         Raises CommandFailed if one cannot be read.
         """
 
-    def count_messages(self, skipped: int = 0) -> list[int]:
-        """Check every batch, and return each saved queue's number of messages after the first `skipped` batches.
+    def count_messages(self) -> list[int]:
+        """Return each saved queue's number of messages, having checked those that need no download.
 
         Raises UnusableBackup.
         """

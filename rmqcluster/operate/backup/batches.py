@@ -101,21 +101,19 @@ def read_batches(read: Callable[[int], bytes]) -> Iterator[Batch]:
         yield Batch(queue, messages, records)
 
 
-def count_messages(batches: Iterable[Batch], index: Sequence[SavedQueue], skipped: int) -> list[int]:
-    """Return each queue's number of messages after the first `skipped` batches.
+def count_messages(batches: Iterable[Batch], index: Sequence[SavedQueue]) -> list[int]:
+    """Return each queue's number of messages.
 
     Raises ValueError unless all batches together have just the messages that the index counts.
     """
     totals = [0] * len(index)
-    counts = [0] * len(index)
-    for position, batch in enumerate(batches):
+    for batch in batches:
         if batch.queue >= len(index):
             raise ValueError("a batch of messages belongs to no queue")
         totals[batch.queue] += batch.messages
-        counts[batch.queue] += batch.messages if position >= skipped else 0
     if totals != [queue.messages for queue in index]:
         raise ValueError("its messages differ in number from its index")
-    return counts
+    return totals
 
 
 def parse_index(rows: Any) -> tuple[SavedQueue, ...]:

@@ -5,7 +5,6 @@ import hashlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import islice
 from typing import Any, TypeVar
 
 from rmqcluster.base.strict_json import parse_json
@@ -124,12 +123,9 @@ class Point:
         read = self._blob_reader(blob for queue in chosen for blob in queue.blobs)
         yield from held.batches(self.queues, read, None if queues is None else set(queues))
 
-    def count_messages(self, skipped: int = 0) -> list[int]:
-        """Return each queue's number of messages after the first `skipped` batches. Only those batches are read."""
-        counts = [queue.messages for queue in self.saved_queues or ()]
-        for batch in islice(self.batches(), skipped):
-            counts[batch.queue] -= batch.messages
-        return counts
+    def count_messages(self) -> list[int]:
+        """Return each queue's number of messages. This reads none of them."""
+        return [queue.messages for queue in self.saved_queues or ()]
 
     def dump(self) -> Iterator[bytes]:
         if self.tasks is None:

@@ -67,7 +67,6 @@ def test_a_point_has_all_that_went_into_it() -> None:
     assert (point.manifest, point.contents, point.directory) == (manifest, contents.inventory, contents.directory)
     assert point.saved_queues == tuple(queue.saved for queue in contents.queues)
     assert point.count_messages() == [1, 1]
-    assert point.count_messages(1) == [0, 1]
     assert b"1\tsend mail\n" in b"".join(point.dump())
 
 
