@@ -58,12 +58,12 @@ def gathered(project: Project, keys: Keys) -> ClusterFiles:
     """Return the files of the stack's directory, with `.env` as `up` leaves it. Raises ConfigurationError."""
     dotenv = wanted.dotenv(project.directory, os.environ)
     settings = project.settings_in_effect(dotenv) | publishing.unrecorded(dotenv, project.variables)
-    paths = [*directory.names(), *project.named_files(), tls.directory(project)]
+    own_paths = [path.absolute() for path in (*project.named_files(), tls.directory(project))]
     return cluster_files.gather(
         project.directory.absolute(),
         dotenv,
         keys.points,
-        paths=[path if isinstance(path, str) else path.absolute() for path in paths],
+        paths=[*directory.names(), *own_paths],
         settings=settings,
         path_settings=_PATH_SETTINGS,
     )

@@ -314,7 +314,9 @@ class SwarmPlatform:
         """Create those of the secrets from `.env`, and of the backup service, that Swarm does not have yet."""
         existing = self._engine.secrets(self._stack)
         backups = prepared.project.backups
-        for name, value in {**prepared.project.secrets(), **(backups.secrets(self._stack) if backups else {})}.items():
+        wanted: dict[str, str | bytes] = {**prepared.project.secrets()}
+        wanted |= backups.secrets(self._stack) if backups else {}
+        for name, value in wanted.items():
             if name not in existing:
                 self._engine.make_secret(self._stack, name, value)
 
