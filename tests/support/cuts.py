@@ -69,7 +69,10 @@ class Cuts:
 
     def records(self, queue):
         """Returns the form and data of each record."""
-        return [record for batch in batches([queue], self._blobs.__getitem__) for record in split(batch.records)]
+        return [record for batch in self.batches([queue]) for record in split(batch.records)]
+
+    def batches(self, queues):
+        return batches(queues, self._blobs.__getitem__)
 
     def numbers(self, name):
         """Returns the numbers that the bodies of a quorum queue's messages begin with."""

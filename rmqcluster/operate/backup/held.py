@@ -67,6 +67,9 @@ class Contents:
         reaches_head = any(lane in self.heads and last >= self.heads[lane] for lane, last in part.lanes)
         return reaches_head or self._has_irregular(part.first, part.last)
 
+    def has_all_of(self, part: Part) -> bool:
+        return all(lane in self.heads and part.first >= self.heads[lane] for lane, _ in part.lanes)
+
     def _has_irregular(self, first: int, last: int) -> bool:
         position = bisect_left(self.irregular, first)
         return position < len(self.irregular) and self.irregular[position] <= last
@@ -148,7 +151,10 @@ def batches(
     for _, number, position in heapq.merge(*(_turns(number, queue) for number, queue in chosen.items())):
         queue = chosen[number]
         if position < len(queue.parts):
-            yield from _batches_of(number, read(queue.parts[position].blob), contents[number])
+            part = queue.parts[position]
+            yield from _batches_of(
+                number, read(part.blob), None if contents[number].has_all_of(part) else contents[number]
+            )
         else:
             yield from _batches_of(number, read(queue.in_motion[position - len(queue.parts)].blob), None)
 

@@ -3,11 +3,13 @@
 %% From `list` to `mark`, each queue has a process of its own, so that no queue waits for another. That process then
 %% hands over its *reader*, a map that only the module of the queue's type understands.
 -module(rmqcluster_backup_cut).
--export([step/2, await/2, has_room/0, keep/1, begin_parts/1, add/2, add_damage/3]).
+-export([step/2, await/2, apart/1, has_room/0, reserve/1, charge/1, begin_parts/1, add/2, add_damage/3]).
 
 part_bytes() -> 4 * 1024 * 1024.
 %% How much all queues of a member together may read ahead, before the log drops it.
 kept_bytes() -> 64 * 1024 * 1024.
+%% How many workers may have a file open. Thousands would use up the broker's file descriptors.
+gates() -> 8.
 answer_ms() -> 10000.
 
 %% Returns the durable queues, each with the id of its replicas, and the members that are connected.
@@ -27,7 +29,11 @@ step(<<"list">>, #{<<"queues">> := Jobs, <<"members">> := Members}) ->
     Server = self(),
     Room = atomics:new(1, []),
     atomics:put(Room, 1, min(kept_bytes(), rmqcluster_backup:spare_memory(node(), 0.9) div 4)),
-    Workers = [{Number, spawn(fun() -> work(Server, Room, Job) end)} || #{<<"number">> := Number} = Job <- Jobs],
+    get(gates) =:= undefined andalso put(gates, [spawn(fun() -> gate(monitor(process, Server)) end)
+        || _ <- lists:seq(1, gates())]),
+    Gates = list_to_tuple(get(gates)),
+    Workers = [{Number, spawn(fun() -> work(Server, Room, element(Number rem gates() + 1, Gates), Job) end)}
+        || #{<<"number">> := Number} = Job <- Jobs],
     Listings = answers(listed, Workers),
     put(workers, [Worker || {Number, _} = Worker <- Workers, not is_map_key(problem, map_get(Number, Listings))]),
     %% A dead letter that has left a queue before its listing must reach its target before that is marked. It has, once
@@ -69,9 +75,10 @@ id(Q) ->
 module(<<"quorum">>) -> rmqcluster_backup_quorum;
 module(<<"stream">>) -> rmqcluster_backup_stream.
 
-work(Server, Room, #{<<"number">> := Number, <<"type">> := Type} = Job) ->
+work(Server, Room, Gate, #{<<"number">> := Number, <<"type">> := Type} = Job) ->
     monitor(process, Server),
     put(room, Room),
+    put(gate, Gate),
     Module = module(Type),
     case attempt(fun() -> Module:list(Job) end) of
         {Listing, Reader} ->
@@ -132,10 +139,34 @@ await(Poll, Problem, Until, Ms) ->
         Value -> Value
     end.
 
-%% These two keep the account of what the workers read ahead.
+%% Runs Fun in a process of its own, whose files are closed however it ends, and fails as `erpc:call` does.
+%% Workers take turns.
+apart(Fun) ->
+    Call = fun() -> try {ok, erpc:call(node(), Fun, answer_ms())} catch Class:Reason -> {Class, Reason} end end,
+    Outcome = case get(gate) of
+        undefined -> Call();
+        Gate ->
+            Gate ! {self(), Call},
+            receive {Gate, Passed} -> Passed; {'DOWN', _, _, _, _} -> exit(normal) end
+    end,
+    case Outcome of
+        {ok, Value} -> Value;
+        {error, Error} -> error(Error);
+        {_, Other} -> exit(Other)
+    end.
+
+gate(Monitor) ->
+    receive
+        {Worker, Call} -> Worker ! {self(), Call()}, erlang:garbage_collect(), gate(Monitor);
+        {'DOWN', Monitor, _, _, _} -> ok
+    end.
+
+%% These three keep the account of what the workers read ahead. A reservation leaves a quarter for the margins.
 has_room() -> atomics:get(get(room), 1) > 0.
 
-keep(Term) -> atomics:sub(get(room), 1, erlang:external_size(Term)), Term.
+reserve(Bytes) -> atomics:sub_get(get(room), 1, Bytes) >= kept_bytes() div 4 orelse begin charge(-Bytes), false end.
+
+charge(Bytes) -> atomics:sub(get(room), 1, Bytes).
 
 read_all([], _) -> [];
 read_all([{Number, #{module := Module} = Reader} | Readers], Lasts) ->

@@ -31,17 +31,16 @@ from_file(Directory, {File, Indexes}, Entries) when is_binary(File) -> from_file
 from_file(Directory, {Indexes, File}, Entries) -> from_file(Directory, File, Indexes, Entries).
 
 from_file(Directory, File, Indexes, Entries) ->
-    %% A process of its own closes the file, however the read ends.
     Read = fun() ->
         Options = #{mode => read, access_pattern => sequential},
         {ok, Segment} = ra_log_segment:open(filename:join(Directory, File), Options),
         maps:from_list(lists:append([from_segment(Segment, Run) || Run <- runs(lists:sort(Indexes))]))
     end,
-    try maps:merge(Entries, erpc:call(node(), Read, answer_ms())) catch
+    try maps:merge(Entries, rmqcluster_backup_cut:apart(Read)) catch
         error:{erpc, timeout} -> rmqcluster_backup:fail("its disk does not answer", []);
         error:{exception, {badmatch, {error, Reason}}, _} when Reason =:= emfile; Reason =:= enfile ->
             rmqcluster_backup:fail("its log cannot be opened: ~s", [file:format_error(Reason)]);
-        _:_ -> Entries
+        error:_ -> Entries
     end.
 
 from_segment(Segment, {First, Last}) ->

@@ -49,9 +49,12 @@ list(#{<<"id">> := Id, <<"is_new">> := IsNew} = Job) ->
     Known = known(Server, Job),
     #{applied := Applied} = Seen = inside(Server, fun(_, State, _) -> look(State, Known, IsNew) end),
     {Listing, Rows} = listing(Server, Seen),
+    IsAhead = byte_size(Rows) =< short_rows() * row_bytes() andalso rmqcluster_backup_cut:reserve(bodies(Rows)),
     {Listing#{replica => replica(map_get(id, Seen)), read_to => Applied},
-        #{name => Name, server => Server, rows => Rows, is_ahead => byte_size(Rows) =< short_rows() * row_bytes(),
-            listed => [], margin => [], reached => Applied, count => first_count(), has_vanished => false}}.
+        #{name => Name, server => Server, rows => Rows, is_ahead => IsAhead, listed => [], margin => [],
+            reached => Applied, count => first_count(), has_vanished => false}}.
+
+bodies(Rows) -> lists:sum([Size || <<_:48, Size:32, _>> <= Rows]).
 
 %% Returns what an earlier cut has read, or `none` if that was of another history: an entry at its end has changed.
 known(_, #{<<"bookmark">> := <<>>}) -> none;
@@ -149,12 +152,16 @@ applied(#{name := Name}) -> maps:get(last_applied, ra:key_metrics({Name, node()}
 
 read_ahead(#{rows := Rows, is_ahead := IsAhead, reached := Reached} = Reader, End) ->
     case rmqcluster_backup_cut:has_room() of
-        true when IsAhead, Rows =/= <<>> -> read_ahead(kept(listed, next_listed(Reader)), End);
-        true when Reached < End -> read_ahead(kept(margin, next_in_margin(Reader, End)), End);
+        true when IsAhead, Rows =/= <<>> ->
+            {_, #{rows := Rest}} = Next = next_listed(Reader),
+            read_ahead(kept(listed, Next, bodies(binary:part(Rows, 0, byte_size(Rows) - byte_size(Rest)))), End);
+        true when Reached < End -> read_ahead(kept(margin, next_in_margin(Reader, End), 0), End);
         _ -> Reader
     end.
 
-kept(Key, {Found, Reader}) -> Reader#{Key := [rmqcluster_backup_cut:keep(Found) | map_get(Key, Reader)]}.
+kept(Key, {Found, Reader}, ReservedBytes) ->
+    rmqcluster_backup_cut:charge(erlang:external_size(Found) - ReservedBytes),
+    Reader#{Key := [Found | map_get(Key, Reader)]}.
 
 %% Fixes the margin's end behind every command that has reached the leader. RabbitMQ's at-most-once dead letters are
 %% among them, for which nobody awaits a confirm. The query then proves that no other leader has confirmed anything.

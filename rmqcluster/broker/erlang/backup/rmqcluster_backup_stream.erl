@@ -50,10 +50,12 @@ list(#{<<"id">> := Id, <<"replicas">> := Replicas, <<"read_to">> := ReadTo, <<"b
 is_same(_, _, none) -> true;
 is_same(_, #{last_chunk_id := Last}, [Id, _, _]) when Last =< Id -> Last =:= Id;
 is_same(Writer, _, [Id, _, Stamp]) ->
-    case chunk_at(Writer, Id) of
-        {ok, #{id := Found} = Chunk} when Found =< Id -> stamp(Chunk) =:= Stamp;
-        _ -> true
-    end.
+    rmqcluster_backup_cut:apart(fun() ->
+        case chunk_at(Writer, Id) of
+            {ok, #{id := Found} = Chunk} when Found =< Id -> stamp(Chunk) =:= Stamp;
+            _ -> true
+        end
+    end).
 
 stamp(#{id := Id, time := Time, crc := Crc}) -> erlang:phash2({Id, Time, Crc}).
 
