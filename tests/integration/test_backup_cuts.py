@@ -151,7 +151,7 @@ def test_a_cut_goes_on_with_the_new_leaders_and_reads_nothing_again(shop, step, 
     shop.cuts.take()
     for name in shop.names:
         shop.publish(name, [1000])
-    shop.cuts.before(step, lambda: shop.cluster.kill(member))
+    shop.cuts.before(step, lambda: shop.cluster.kill_broker(member))
 
     assert shop.cuts.take().gaps() == {}
 
@@ -167,10 +167,10 @@ def test_the_queues_of_a_frozen_member_keep_their_last_messages_and_are_a_gap(sh
     shop.publish("orders", [5])
     shop.cluster.pause(3)
 
-    shop.cuts.take()
+    wait_until(lambda: "orders" not in shop.cuts.take().gaps(), PATIENCE_SECONDS, "a cut meets no election")
 
     assert (shop.cuts["alone"].saved.omission, shop.numbers("alone")) == (Omission.FAILED, list(range(5)))
-    assert (shop.cuts["orders"].saved.omission, shop.numbers("orders")) == (None, list(range(6)))
+    assert shop.numbers("orders") == list(range(6))
     shop.cluster.heal()
     wait_until(lambda: not shop.cuts.take().gaps(), PATIENCE_SECONDS, "the gap is closed")
     assert shop.numbers("alone") == list(range(5))

@@ -5,7 +5,6 @@ import os
 import struct
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import suppress
 from typing import Any
 
 from rmqcluster.base.strict_json import parse_json
@@ -58,6 +57,7 @@ class Brokers:
         self.versions: dict[str, str] = {}  # of the connected brokers
         self._session = session
         self._relay: Relay | None = None
+        self._addressed: set[str] = set()
         self._lost: dict[str, str] = {}  # why each broker was lost to this VM
 
     @property
@@ -70,13 +70,13 @@ class Brokers:
             self._relay.close()
         self._relay = self.node = None
         self.versions = {}
+        self._addressed = set()
         self._lost = {}
 
     def connect(self, node: str | None = None) -> None:
         """Talk to this member from now on or, with None, to any that answers. Raises BrokerUnavailable."""
-        with suppress(BrokerUnavailable):
-            while self._relay is not None and self._next_packet(0):  # Only the end of a broker comes unasked.
-                pass
+        while self._relay is not None and self._next_packet(0):  # Only the end of a broker comes unasked.
+            pass
         if self._lost:
             self.close()
         if node is not None:
@@ -141,7 +141,7 @@ class Brokers:
         seconds = first_seconds
         while node not in self._lost:
             if (packet := self._next_packet(seconds)) is None:
-                self._lost[node] = f"{node} has been silent for {seconds:g} s"
+                self._lost.setdefault(node, f"{node} has been silent for {seconds:g} s")
             elif packet.node == node and not packet.is_last:
                 answer, records = _parsed(packet.data)
                 if "problem" in answer:
@@ -166,7 +166,7 @@ class Brokers:
                 patience = {node: seconds - waited for node, seconds in patience.items()}
                 if packet is None:
                     silent = min(patience, key=patience.__getitem__)
-                    self._lost[silent] = f"{silent} does not answer"
+                    self._lost.setdefault(silent, f"{silent} does not answer")
                 elif packet.node in patience and not packet.is_last:
                     answer, data = _parsed(packet.data)
                     patience[packet.node] = WORK_SECONDS
@@ -189,7 +189,10 @@ class Brokers:
     def _send_packet(self, node: str, *parts: bytes | memoryview) -> None:
         assert self._relay is not None, "connect first"
         try:
+            self._addressed.add(node)
             self._relay.send(node, *parts)
+        except BrokerUnavailable as error:
+            self._lose_all(str(error))
         except BaseException:
             self.close()
             raise
@@ -198,12 +201,18 @@ class Brokers:
         assert self._relay is not None, "connect first"
         try:
             packet = self._relay.receive(seconds)
+        except BrokerUnavailable as error:
+            self._lose_all(str(error))
+            return None
         except BaseException:
             self.close()
             raise
         if packet is not None and packet.is_last:
             self._lost.setdefault(packet.node, printable(str(packet.data, "utf-8", "replace"), 400))
         return packet
+
+    def _lose_all(self, reason: str) -> None:
+        self._lost = dict.fromkeys(self._addressed, reason) | self._lost
 
 
 def _parsed(packet: memoryview) -> tuple[Answer, memoryview]:

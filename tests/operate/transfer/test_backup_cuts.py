@@ -172,6 +172,13 @@ def test_a_queue_that_is_deleted_meanwhile_is_no_gap(place, cuts, step):
     assert "a" not in cuts
 
 
+@pytest.mark.parametrize("step", ["locate", "mark", "read"])
+def test_a_cut_survives_the_end_of_its_erlang_vm(place, cuts, step):
+    place.queue("orders", QUORUM, numbered(3))
+    cuts.before(step, lambda: (cuts.brokers._relay._vm.kill(), cuts.brokers._relay._vm.wait()))
+    assert (cuts.take().numbers("orders"), cuts.gaps()) == ([0, 1, 2], {})
+
+
 def test_a_queue_that_a_members_cache_lacks_is_saved(place, cuts, evaluate):
     place.queue("orders", QUORUM, numbered(3))
     in_cache = """[Table] = [T || T <- ets:all(), ets:info(T, name) =:= rabbit_khepri_queue],
