@@ -105,7 +105,7 @@ class _Round:
     ) -> None:
         self.readings: dict[QueueName, Reading] = {}
         self.uncounted: list[QueueName] = []  # the queues that were not even tried
-        self.has_vanished = False  # An entry, or a whole queue, was gone before it was read.
+        self.has_vanished = False  # An entry or a whole queue has escaped, so another round should follow at once.
         self.is_unknown_series = False  # No member has internals that we know.
         self._brokers = brokers
         self._previous = previous
@@ -131,7 +131,8 @@ class _Round:
             queues |= {queue.key: queue for queue in new}
         self._read()
         held = {key: self._held(queue) for key, queue in queues.items()}
-        self.has_vanished = any(reading.has_vanished for reading in self._numbered)
+        lacks_new_queues = later is None and bool(known)
+        self.has_vanished = lacks_new_queues or any(reading.has_vanished for reading in self._numbered)
         for key in [key for key, reading in self.readings.items() if reading.problem]:
             if later is not None and later.is_current and key not in later.queues:
                 del held[key], self.readings[key]

@@ -40,8 +40,9 @@ class Part(NamedTuple):
 
     @classmethod
     def from_json(cls, value: Any) -> "Part":
-        blob, first, last, messages, size, lanes = value
-        return cls(Blob.from_json(blob), *_integers((first, last, messages, size)), _pairs(lanes))
+        blob, *numbers, lanes = value
+        first, last, messages, size = _integers(numbers)
+        return cls(Blob.from_json(blob), first, last, messages, size, _pairs(lanes))
 
 
 class Damage(NamedTuple):

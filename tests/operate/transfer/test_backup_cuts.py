@@ -1,8 +1,10 @@
 """Cuts on a real broker: what each holds, how little it reads, and what happens to the queues in the middle of one."""
 
+import json
 import random
 import time
 from contextlib import closing
+from dataclasses import replace
 
 import pika
 import pytest
@@ -161,6 +163,20 @@ def test_a_queue_that_is_declared_again_starts_over(place, cuts):
         assert cuts.take().numbers("orders") == numbers
         assert [data[-1:] for _, _, data in cuts.entries("events")] == [b"%d" % (number % 10) for number in numbers]
         assert cuts.gaps() == {}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "position", "value"),
+    [(QUORUM, 0, "another layout"), (QUORUM, 1, 10**6), (QUORUM, 2, 0), (STREAM, 0, 10**6), (STREAM, 2, 0)],
+)
+def test_a_log_that_was_cut_back_or_has_other_entries_is_read_anew(place, cuts, arguments, position, value):
+    place.queue("orders", arguments, numbered(5))
+    held = cuts.take()["orders"]
+    bookmark = json.loads(held.bookmark)
+    bookmark[position] = value
+    cuts.held[held.key] = replace(held, bookmark=json.dumps(bookmark))
+    publish(place, "orders", [5])
+    assert (cuts.take().messages_read, cuts["orders"].saved.messages) == (6, 6)
 
 
 @pytest.mark.parametrize("step", ["list", "mark", "read"])
