@@ -4,7 +4,8 @@ import json
 import os
 import struct
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from rmqcluster.base.strict_json import parse_json
@@ -158,7 +159,7 @@ class Brokers:
         answers: dict[str, Answer] = {}
         # Only the time spent waiting counts as silence, and not that which `take_part` takes.
         patience = dict.fromkeys(nodes, first_seconds)
-        try:
+        with self._closing_on_error():
             while patience := {node: seconds for node, seconds in patience.items() if node not in self._lost}:
                 began_at = time.monotonic()
                 packet = self._next_packet(min(patience.values()))
@@ -177,9 +178,6 @@ class Brokers:
                     elif "working" not in answer:
                         answers[packet.node] = answer
                         del patience[packet.node]
-        except BaseException:
-            self.close()  # The brokers are in the middle of a request.
-            raise
         return {node: answers[node] if node in answers else {"problem": self._lost[node]} for node in nodes}
 
     def _send(self, node: str, request: Mapping[str, Any], records: bytes | memoryview = b"") -> None:
@@ -193,9 +191,6 @@ class Brokers:
             self._relay.send(node, *parts)
         except BrokerUnavailable as error:
             self._lose_all(str(error))
-        except BaseException:
-            self.close()
-            raise
 
     def _next_packet(self, seconds: float) -> Packet | None:
         assert self._relay is not None, "connect first"
@@ -204,12 +199,17 @@ class Brokers:
         except BrokerUnavailable as error:
             self._lose_all(str(error))
             return None
-        except BaseException:
-            self.close()
-            raise
         if packet is not None and packet.is_last:
             self._lost.setdefault(packet.node, printable(str(packet.data, "utf-8", "replace"), 400))
         return packet
+
+    @contextmanager
+    def _closing_on_error(self) -> Iterator[None]:
+        """Close the connection if the block is left early, since the brokers are then in the middle of a request."""
+        with ExitStack() as stack:
+            stack.callback(self.close)
+            yield
+            stack.pop_all()
 
     def _lose_all(self, reason: str) -> None:
         self._lost = dict.fromkeys(self._addressed, reason) | self._lost

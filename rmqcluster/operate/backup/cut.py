@@ -14,12 +14,13 @@ If an entry leaves a log before it is read, or a leader changes, another round f
 builds on the previous one (`held.py`), and so has little to read.
 """
 
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any, NamedTuple
 
+from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.versions import series
 from rmqcluster.errors import BrokerUnavailable
@@ -27,7 +28,7 @@ from rmqcluster.operate.backup.batches import MESSAGE_SERIES, READABLE_TYPES, Om
 from rmqcluster.operate.backup.connection import Answer, Brokers
 from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.held import HeldQueue
-from rmqcluster.operate.backup.reading import Reading, Store, failed
+from rmqcluster.operate.backup.reading import QueueReading, Store, failed
 
 ROUNDS_MAX = 12  # in which entries may vanish, before the cut counts with that gap
 RETRY_SECONDS = 30.0  # how long a queue may make no progress; an election takes far less
@@ -66,30 +67,48 @@ def cut(
     `omit` says why a queue is not to be read, if it is not. `progress` gets the number of messages stored so far.
     A queue that cannot be read has the omission FAILED. Raises BrokerUnavailable if no member answers.
     """
-    # Waiting for a queue that the previous cut has waited for in vain would delay every cut.
-    hopeless = {key for key, queue in previous.items() if queue.saved.omission and queue.saved.left_out is None}
-    held = dict(previous)
-    messages = 0
-    vanishings = 0
-    retries_until = None
+    rounds = _Rounds(brokers, previous, store, omit, progress)
+    # The first rounds may themselves take long, and the time for more begins only after them.
+    if rounds.run():
+        Retry(RETRY_SECONDS, PAUSE_SECONDS, has_advanced=lambda: rounds.has_advanced).until_gone(rounds.run)
+    return _with_counts(brokers, rounds.held, rounds.uncounted)
 
-    def count(more: int) -> None:
-        nonlocal messages
-        messages += more
-        progress(messages)
 
-    while True:
-        current = _Round(brokers, held, store, omit, count)
-        held = current.run()
-        stuck = [reading for key, reading in current.readings.items() if reading.problem and key not in hopeless]
-        if stuck and (retries_until is None or any(reading.messages for reading in stuck)):
-            retries_until = time.monotonic() + RETRY_SECONDS
-        vanishings += current.has_vanished
-        if current.has_vanished and vanishings < ROUNDS_MAX:
-            continue
-        if not stuck or current.is_unknown_series or time.monotonic() >= (retries_until or 0):
-            return _with_counts(brokers, held, current.uncounted)
-        time.sleep(PAUSE_SECONDS)
+class _Rounds:
+    """Takes one round upon the other."""
+
+    def __init__(
+        self,
+        brokers: Brokers,
+        previous: Mapping[QueueName, HeldQueue],
+        store: Store,
+        omit: Omit,
+        progress: Callable[[int], None],
+    ) -> None:
+        self.held = previous
+        self.uncounted: list[QueueName] = []
+        self.has_advanced = False  # Messages have come from a queue that has then failed.
+        self._round = partial(_Round, brokers, store=store, omit=omit, count=self._count)
+        self._progress = progress
+        self._messages = 0
+        # Waiting for a queue that the previous cut has waited for in vain would delay every cut.
+        self._hopeless = {key for key, queue in previous.items() if queue.saved.left_out is None}
+
+    def run(self) -> list[QueueReading]:
+        """Take rounds until nothing has vanished. Return the queues that have failed, and are worth waiting for."""
+        for _ in range(ROUNDS_MAX):
+            current = self._round(self.held)
+            self.held = current.run()
+            if not current.has_vanished:
+                break
+        self.uncounted = current.uncounted
+        stuck = [reading for key, reading in current.readings.items() if reading.problem and key not in self._hopeless]
+        self.has_advanced = any(reading.messages for reading in stuck)
+        return [] if current.is_unknown_series else stuck
+
+    def _count(self, messages: int) -> None:
+        self._messages += messages
+        self._progress(self._messages)
 
 
 class _Round:
@@ -103,7 +122,7 @@ class _Round:
         omit: Omit,
         count: Callable[[int], None],
     ) -> None:
-        self.readings: dict[QueueName, Reading] = {}
+        self.readings: dict[QueueName, QueueReading] = {}
         self.uncounted: list[QueueName] = []  # the queues that were not even tried
         self.has_vanished = False  # An entry or a whole queue has escaped, so another round should follow at once.
         self.is_unknown_series = False  # No member has internals that we know.
@@ -112,7 +131,7 @@ class _Round:
         self._store = store
         self._omit = omit
         self._count = count
-        self._numbered: list[Reading] = []
+        self._numbered: list[QueueReading] = []
         self._marked: dict[str, list[int]] = defaultdict(list)  # the numbers of the queues that each member will read
 
     def run(self) -> dict[QueueName, HeldQueue]:
@@ -189,7 +208,7 @@ class _Round:
             previous = None if are_new else self._previous.get(queue.key)
             if previous is None or previous.saved.type != queue.type:
                 previous = HeldQueue(SavedQueue(*queue.key, queue.type))
-            reading = self.readings[queue.key] = Reading(previous, replicas[queue.id])
+            reading = self.readings[queue.key] = QueueReading(previous, replicas[queue.id])
             if queue.id in leaders:
                 job = {"number": len(self._numbered), "id": queue.id, "is_new": are_new}
                 jobs[leaders[queue.id]].append(reading.job() | job)

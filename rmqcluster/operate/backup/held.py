@@ -28,7 +28,7 @@ ROW = struct.Struct(">QBII")  # index, lane, number of messages, and size of the
 BATCH_MESSAGES = 1000  # An interrupted restore repeats one batch.
 
 
-class Part(NamedTuple):
+class SavedPart(NamedTuple):
     """Messages of one queue that were stored together, in the order of their indexes."""
 
     blob: Blob
@@ -39,13 +39,16 @@ class Part(NamedTuple):
     lanes: tuple[tuple[int, int], ...]  # each lane that it has messages of, and the last index of those
 
     @classmethod
-    def from_json(cls, value: Any) -> "Part":
+    def from_json(cls, value: Any) -> "SavedPart":
         blob, *numbers, lanes = value
         first, last, messages, size = _integers(numbers)
         return cls(Blob.from_json(blob), first, last, messages, size, _pairs(lanes))
 
 
-class Damage(NamedTuple):
+Part = SavedPart
+
+
+class DamagedEntry(NamedTuple):
     """An entry of the log that is damaged on every replica."""
 
     at: int  # its index
@@ -54,7 +57,7 @@ class Damage(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class LiveIndexes:
     """Which of a queue's saved messages were in it when it was listed."""
 
     heads: Mapping[int, int] = field(default_factory=dict)  # the first index of each lane that has messages
@@ -63,12 +66,12 @@ class Contents:
     def has(self, index: int, lane: int) -> bool:
         return (lane in self.heads and index >= self.heads[lane]) or self._has_irregular(index, index)
 
-    def needs(self, part: Part) -> bool:
+    def needs(self, part: SavedPart) -> bool:
         """Whether the part may have a message that is in the queue."""
         reaches_head = any(lane in self.heads and last >= self.heads[lane] for lane, last in part.lanes)
         return reaches_head or self._has_irregular(part.first, part.last)
 
-    def has_all_of(self, part: Part) -> bool:
+    def has_all_of(self, part: SavedPart) -> bool:
         return all(lane in self.heads and part.first >= self.heads[lane] for lane, _ in part.lanes)
 
     def _has_irregular(self, first: int, last: int) -> bool:
@@ -84,12 +87,12 @@ class HeldQueue:
     """
 
     saved: SavedQueue  # `messages` is just what `batches` yields, and `bytes` is an estimate.
-    parts: tuple[Part, ...] = ()
-    in_motion: tuple[Part, ...] = ()  # all that entered a quorum queue during the cut; no later cut uses these
+    parts: tuple[SavedPart, ...] = ()
+    in_motion: tuple[SavedPart, ...] = ()  # all that entered a quorum queue during the cut; no later cut uses these
     heads: tuple[tuple[int, int], ...] = ()
     irregular: Blob | None = None  # see `pack_indexes`
     irregular_digest: str = ""  # spares storing the same list again
-    damage: tuple[Damage, ...] = ()
+    damage: tuple[DamagedEntry, ...] = ()
     unlisted: int = 0  # how many more messages the queue counts than our code has found in it
     # The queue's incarnation: a queue that is declared again under the same name shares none of these ids.
     replicas: tuple[int, ...] = ()
@@ -114,12 +117,12 @@ class HeldQueue:
         """Raises KeyError, TypeError or ValueError if the parsed JSON has an unexpected shape."""
         return cls(
             saved=SavedQueue.from_json(value["saved"]),
-            parts=tuple(map(Part.from_json, value["parts"])),
-            in_motion=tuple(map(Part.from_json, value["in_motion"])),
+            parts=tuple(map(SavedPart.from_json, value["parts"])),
+            in_motion=tuple(map(SavedPart.from_json, value["in_motion"])),
             heads=_pairs(value["heads"]),
             irregular=None if value["irregular"] is None else Blob.from_json(value["irregular"]),
             irregular_digest=typed(value["irregular_digest"], str),
-            damage=tuple(Damage(*_integers(row)) for row in value["damage"]),
+            damage=tuple(DamagedEntry(*_integers(row)) for row in value["damage"]),
             unlisted=typed(value["unlisted"], int),
             replicas=tuple(_integers(value["replicas"])),
             read_to=typed(value["read_to"], int),
@@ -148,7 +151,7 @@ def batches(
     chosen = {number: queue for number, queue in enumerate(queues) if wanted is None or number in wanted}
     lists = sorted((queue.irregular, number) for number, queue in chosen.items() if queue.irregular)
     irregular = {number: _unpack_indexes(read(blob)) for blob, number in lists}
-    contents = {number: Contents(dict(queue.heads), irregular.get(number, ())) for number, queue in chosen.items()}
+    contents = {number: LiveIndexes(dict(queue.heads), irregular.get(number, ())) for number, queue in chosen.items()}
     for _, number, position in heapq.merge(*(_turns(number, queue) for number, queue in chosen.items())):
         queue = chosen[number]
         if position < len(queue.parts):
@@ -166,7 +169,7 @@ def _turns(number: int, queue: HeldQueue) -> list[tuple[Blob, int, int]]:
     return [(blob, number, position) for position, blob in enumerate(reversed(earliest))]
 
 
-def _batches_of(number: int, blob: bytes, contents: Contents | None) -> Iterator[Batch]:
+def _batches_of(number: int, blob: bytes, contents: LiveIndexes | None) -> Iterator[Batch]:
     """Yield those messages of a part that are among `contents` or, with None, all."""
     data = memoryview(blob)
     end = ROW_COUNT.size + ROW.size * ROW_COUNT.unpack_from(data)[0]

@@ -8,7 +8,7 @@ from typing import Any
 from rmqcluster.base.text import printable
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.blob import Blob
-from rmqcluster.operate.backup.held import Contents, Damage, HeldQueue, Part, pack_indexes
+from rmqcluster.operate.backup.held import DamagedEntry, HeldQueue, LiveIndexes, SavedPart, pack_indexes
 
 Store = Callable[[bytes], Blob]
 Facts = Mapping[str, Any]
@@ -43,7 +43,7 @@ def failed(held: HeldQueue, problem: str) -> HeldQueue:
     return replace(held, saved=replace(held.saved, omission=Omission.FAILED, left_out=None, problem=problem))
 
 
-class Reading:
+class QueueReading:
     """One queue in one round of a cut. Pass it its leader's answers in their order, and then ask for the `result`."""
 
     def __init__(self, previous: HeldQueue, replicas: Iterable[int]) -> None:
@@ -56,8 +56,8 @@ class Reading:
         self._replicas = set(replicas)
         self._listing: Facts | None = None
         self._end: Facts | None = None
-        self._parts: dict[str, list[Part]] = {"listed": [], "in_motion": [], "again": []}
-        self._damage: list[Damage] = []
+        self._parts: dict[str, list[SavedPart]] = {"listed": [], "in_motion": [], "again": []}
+        self._damage: list[DamagedEntry] = []
 
     def job(self) -> dict[str, Any]:
         """Return what the leader has to know of the earlier cuts."""
@@ -79,21 +79,21 @@ class Reading:
         self.problem = printable(problem, 300)
         self._listing = None
 
-    def straddling(self) -> Part | None:
+    def straddling(self) -> SavedPart | None:
         """Return the part of a stream of which retention has removed the beginning. Its rest is read again."""
         head = (self._listing or {}).get("head", 0)
         return next((part for part in self._known.parts if part.first < head <= part.last), None)
 
     def take_part(self, facts: Facts, blob: Blob | None) -> None:
         if facts["kind"] == "listed":
-            self._damage += sorted(Damage(*entry) for entry in facts["damage"])
+            self._damage += sorted(DamagedEntry(*entry) for entry in facts["damage"])
         elif facts["damage"]:
             self.has_vanished = True
         if blob is not None:
             lanes = tuple(sorted((lane, last) for lane, last in facts["lanes"]))
             last = max(last for _, last in lanes)
             self._parts[facts["kind"]].append(
-                Part(blob, facts["first"], last, facts["messages"], facts["bytes"], lanes)
+                SavedPart(blob, facts["first"], last, facts["messages"], facts["bytes"], lanes)
             )
             self.messages += facts["messages"]
 
@@ -139,7 +139,7 @@ class Reading:
         if listing.get("is_unchanged"):
             messages = held.saved.messages - _messages(held.in_motion) + _messages(in_motion)
             return replace(held, saved=replace(held.saved, messages=messages), in_motion=in_motion)
-        contents = Contents(dict(listing["heads"]), listing["irregular"])
+        contents = LiveIndexes(dict(listing["heads"]), listing["irregular"])
         damage = tuple(entry for entry in held.damage if contents.has(entry.at, entry.lane))
         messages = listing["messages"] - listing["unread"] - _messages(damage) + self.messages
         packed = pack_indexes(contents.irregular) if contents.irregular else b""
@@ -173,5 +173,5 @@ class Reading:
         return replace(held.saved, bytes=size, omission=omission, left_out=left_out, problem=problem)
 
 
-def _messages(items: Sequence[Part] | Sequence[Damage]) -> int:
+def _messages(items: Sequence[SavedPart] | Sequence[DamagedEntry]) -> int:
     return sum(item.messages for item in items)

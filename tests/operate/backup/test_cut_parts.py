@@ -8,7 +8,7 @@ import pytest
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.held import BATCH_MESSAGES, ROW, ROW_COUNT, HeldQueue, batches
-from rmqcluster.operate.backup.reading import MERGED_PARTS_MIN, Reading
+from rmqcluster.operate.backup.reading import MERGED_PARTS_MIN, QueueReading
 from rmqcluster.operate.backup.spool import Spool
 
 IRREGULAR = 255
@@ -40,7 +40,7 @@ class Stored:
 
     def cut(self, previous, lanes, irregular=(), *, in_motion=(), arriving=None):
         """Cuts a quorum queue with these indexes in its `lanes`. If only some are `arriving`, its leader is lost."""
-        reading = Reading(previous, [1])
+        reading = QueueReading(previous, [1])
         rows = {index: lane for lane, indexes in {**lanes, IRREGULAR: irregular}.items() for index in indexes}
         unread = sorted(row for row in rows.items() if row[0] > reading.job()["read_to"])
         listing = {"replica": 1, "continues": True, "messages": len(rows), "unread": len(unread), "unlisted": 0}
@@ -97,7 +97,7 @@ def test_a_reading_that_breaks_off_is_a_gap_and_is_continued(stored):
 
 
 def test_a_queue_that_cannot_be_listed_keeps_what_the_previous_cut_had(stored):
-    reading = Reading(stored.cut(empty(), {1: [1, 2]}, in_motion=[3]), [])
+    reading = QueueReading(stored.cut(empty(), {1: [1, 2]}, in_motion=[3]), [])
     reading.abandon("it has no leader")
     held = reading.result(stored.store)
     assert (stored.indexes(held), held.saved.omission) == ([1, 2, 3], Omission.FAILED)
@@ -127,7 +127,7 @@ def test_batches_follow_the_order_of_storing_and_skip_the_queues_that_are_not_wa
 def test_the_part_that_a_streams_retention_cuts_is_replaced_only_by_its_whole_rest(stored, end, expected):
     held = empty("events", "stream")
     for head, parts, facts in ((0, {"listed": range(4)}, DONE), (2, {"again": [2, 3], "listed": [4]}, end)):
-        reading = Reading(held, [1])
+        reading = QueueReading(held, [1])
         reading.take_listing({"replica": 1, "continues": True, "head": head, "stored_offsets": {}})
         for kind, offsets in parts.items():
             stored.send(reading, dict.fromkeys(offsets, 0), kind)
