@@ -9,7 +9,7 @@ from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup.archive import Manifest
 from rmqcluster.operate.backup.batches import SavedQueue
 from rmqcluster.operate.backup.contents import Inventory, Replicated
-from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, Part
+from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, SavedPart
 from rmqcluster.operate.backup.points.draft import Draft
 from rmqcluster.operate.backup.points.point import Point, PointContents
 from rmqcluster.operate.backup.points.repository import Repository
@@ -45,9 +45,9 @@ def cut(draft: Draft, backlog: Backlog) -> list[HeldQueue]:
     return queues
 
 
-def _part(draft: Draft, index: int, record: bytes) -> Part:
+def _part(draft: Draft, index: int, record: bytes) -> SavedPart:
     blob = draft.store(ROW_COUNT.pack(1) + ROW.pack(index, 0, 1, len(record)) + record)
-    return Part(blob, index, index, 1, len(record), ((0, index),))
+    return SavedPart(blob, index, index, 1, len(record), ((0, index),))
 
 
 def add_point(

@@ -45,9 +45,6 @@ class SavedPart(NamedTuple):
         return cls(Blob.from_json(blob), first, last, messages, size, _pairs(lanes))
 
 
-Part = SavedPart
-
-
 class DamagedEntry(NamedTuple):
     """An entry of the log that is damaged on every replica."""
 

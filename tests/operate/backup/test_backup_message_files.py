@@ -14,7 +14,7 @@ from rmqcluster.errors import ExitCode
 from rmqcluster.operate.backup import archive, message_requests
 from rmqcluster.operate.backup.batches import POSITION, SavedQueue, read_batches
 from rmqcluster.operate.backup.blob import Blob
-from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, Part
+from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, SavedPart
 from rmqcluster.operate.backup.message_choice import DiskSpace
 from rmqcluster.operate.backup.message_saving import reserved_bytes
 from rmqcluster.operate.backup.reading import failed
@@ -51,7 +51,7 @@ class Queues:
             for record in () if omission or problem else self.messages.get(name, []):
                 data = ROW_COUNT.pack(1) + ROW.pack(position, 0, 1, len(record)) + record
                 operator.write(data)
-                parts.append(Part(Blob(position, len(data)), position, position, 1, len(record), ((0, position),)))
+                parts.append(SavedPart(Blob(position, len(data)), position, position, 1, len(record), ((0, position),)))
                 position += len(data)
             held = HeldQueue(SavedQueue(vhost, name, "quorum", len(parts)), tuple(parts), heads=((0, 0),))
             queues.append(failed(held, problem) if problem else held)

@@ -11,7 +11,7 @@ from rmqcluster.deploy.backups.destination import DirectoryDestination
 from rmqcluster.deploy.backups.keys import Key
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
-from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, Part
+from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, SavedPart
 from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
 from rmqcluster.operate.backup.points.repository import Repository
 from rmqcluster.operate.backup.service import definitions, maker
@@ -110,7 +110,7 @@ class World:
                 held.append(earlier)
             else:
                 blob = store(ROW_COUNT.pack(1) + ROW.pack(0, 0, count, count) + os.urandom(count))
-                parts = (Part(blob, 0, 0, count, count, ((0, 0),)),)
+                parts = (SavedPart(blob, 0, 0, count, count, ((0, 0),)),)
                 held.append(HeldQueue(SavedQueue("/", name, "quorum", count, count), parts, heads=((0, 0),)))
         return held
 
