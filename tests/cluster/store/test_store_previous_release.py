@@ -1,5 +1,6 @@
-"""Members of this release and of the previous one read each other's announcements and reports on the workload."""
+"""Members of this release and of the previous one read each other's announcements, events and workload reports."""
 
+import json
 import os
 from dataclasses import replace
 
@@ -14,8 +15,9 @@ from rmqcluster.cluster.core.remarks import Blocker, BlockerKind, Hold, HoldKind
 from rmqcluster.cluster.rules.announcement import announcement
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
-from rmqcluster.cluster.store import codec, fields, workload
+from rmqcluster.cluster.store import codec, events, fields, workload
 from tests.support import releases
+from tests.support.builders.history_builder import loss, loss_event
 from tests.support.builders.rule_builder import DATA, A, observe
 from tests.support.builders.shown_reports import troubled
 
@@ -36,11 +38,28 @@ announced = codec.open_signed("key", sys.argv[1], Secret("cookie"), fields.annou
 assert announced.renews_operations
 print(codec.sign("key", announced, None, Secret("cookie")))
 """
+READ_EVENT = """
+import json, sys
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cluster.store import events
+print(events.from_row(("1-0", json.loads(sys.argv[1])), "key", Secret("cookie")))
+"""
 
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
     return releases.unpack(releases.PREVIOUS, tmp_path_factory.mktemp("release"))
+
+
+@pytest.mark.ci
+def test_the_release_verifies_an_event_with_a_key_and_losses_and_shows_no_account(release):
+    texts = events.to_fields(loss_event(loss(0, account="shop")), "key", Secret("cookie"))
+    row = json.dumps(dict(zip(texts[::2], texts[1::2], strict=True)))
+
+    theirs = releases.python(release, os.environ, "-c", READ_EVENT, row)
+
+    assert "kind='purge'" in theirs
+    assert "shop" not in theirs
 
 
 @pytest.mark.ci
