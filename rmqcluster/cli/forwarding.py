@@ -8,7 +8,7 @@ import sys
 from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -30,12 +30,12 @@ class TextOrFile(click.types.StringParamType):
     """A click type for a value that is either text or `@FILE`. It tells `command_line` to send that file along."""
 
 
-class Moment(click.ParamType):
+class Moment(click.types.StringParamType):
     """A click type for what `parse_moment` reads. `command_line` passes it on in UTC, since the zone is this host's."""
 
     name = "time"
 
-    def convert(self, value: str, _param: click.Parameter | None, _ctx: click.Context | None) -> datetime:
+    def convert(self, value: str, _param: click.Parameter | None, _ctx: click.Context | None) -> Any:
         return parse_moment(value, datetime.now(UTC))
 
 
