@@ -38,10 +38,10 @@ def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") 
     """
     received = bytearray()
     replies = deque([_framed(REPLY, json.dumps(document).encode())])
-    result: dict[str, Any] = {}
+    answers: list[dict[str, Any]] = []
 
     def feed() -> Iterator[bytes | None]:
-        while not result:
+        while not answers:
             yield replies.popleft() if replies else None
 
     def sink(data: bytes) -> None:
@@ -60,15 +60,15 @@ def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") 
             elif kind == NOTE:
                 operator.note(printable(payload.decode(errors="replace")))
             else:
-                result.update(parse_json(payload))
+                answers.append(parse_json(payload))
 
     try:
         program.run(feed(), sink)
     except CommandFailed as error:
         raise BrokerUnavailable(str(error)) from error  # callers take CommandFailed for a refusal by RabbitMQ
-    if not result:
-        raise BrokerUnavailable("the answer from the stack's container broke off. No message is lost")
-    return result
+    if not answers:
+        raise BrokerUnavailable(f"the answer of {program.name} broke off. No message is lost")
+    return answers[0]
 
 
 def checked(reply: dict[str, Any]) -> dict[str, Any]:
@@ -128,8 +128,7 @@ def _framed(kind: bytes, payload: bytes) -> bytes:
 def serve(respond: Callable[[dict[str, Any], "Operator"], dict[str, Any]]) -> None:
     """Read one request from standard input, and write the answer of `respond`, or its error, to standard output.
 
-    Only an RmqclusterError is sent as an error. `respond` must not return an empty answer, nor one with the key
-    "error".
+    Only an RmqclusterError is sent as an error. `respond` must not return an answer with the key "error".
     """
     operator = _DistantOperator(sys.stdin.buffer, sys.stdout.buffer)
     try:
