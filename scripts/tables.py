@@ -242,6 +242,8 @@ def _described(public: Any) -> list[str]:
     parts = [_summary(ast.get_docstring(source)), bases and f"Subclass of {', '.join(bases)}."]
     parts += [generic and f"Generic: `{public.__name__}[{generic}]`.", statements and f"Works with {statements}."]
     parts.append("\n".join(f"- `{field}`" for field in fields if not field.startswith("_")))
+    if public.__name__.startswith("Fake"):  # It has the methods of the class that it stands in for.
+        members = {name: member for name, member in members.items() if not hasattr(public.__bases__[-1], name)}
     methods = []
     for name, member in members.items():
         function = getattr(member, "fget", None) or getattr(member, "__func__", member)
