@@ -1,5 +1,6 @@
 """The command `restore`, which brings a backup file or a restore point back into the running cluster."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from rmqcluster.cli.maintain import restore_progress
 from rmqcluster.cli.maintain.backup_site import FROM, KEY, QUEUES, VHOST, site_of
 from rmqcluster.cli.maintain.rehearsal import run_rehearsal
 from rmqcluster.cli.maintain.wanted_backup import WantedBackup
-from rmqcluster.cli.runner import Question, RunOptions, confirm
+from rmqcluster.cli.runner import Question, RunOptions, confirm, recorded
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, waiting_for, warn
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
@@ -175,6 +176,19 @@ def run_restore(
     restoring.check_unoccupied(restore_plan)
     if question := _question(source, restore_plan, options):
         confirm(Question(question), run)
+    with recorded():
+        return _carry_out(site, source, backup, restore_plan, document if run.as_json else None)
+
+
+def _carry_out(
+    site: BackupSite,
+    source: RestoreSource,
+    backup: Backup,
+    restore_plan: RestorePlan,
+    document: Mapping[str, object] | None,
+) -> int:
+    """Restore, print the result, and return the exit code. `document` is the plan, if JSON is wanted."""
+    options = restore_plan.options
     try:
         with waiting_for("the restore", warn) as say:
             restored = restoring.carry_out(site, backup, restore_plan, say)
@@ -191,9 +205,12 @@ def run_restore(
         _say_how_to_continue(source)
     error = restoring.unfinished(restore_plan, restored)
     if source.offer and source.offer.emptied and options.into is None and not error:
-        sources.record_refill(site, source.offer)
+        try:
+            sources.record_refill(site, source.offer)
+        except RmqclusterError as unrecorded:
+            warn(f"rmqcluster: do not repeat this restore, which the cluster has failed to note: {unrecorded}")
     refused = [*restore_plan.refused, *restored.refused]
-    if run.as_json:
+    if document is not None:
         result = {
             "refused": [reports.deviation_json(deviation) for deviation in refused],
             "tasks_restored": restored.has_tasks,
@@ -204,9 +221,10 @@ def run_restore(
         echo_json({"outcome": "incomplete" if error else "done", **document, **result})
     if error:
         raise error
-    if not run.as_json:
+    if document is None:
+        is_of_messages = restore_plan.only == MESSAGES or not options.choice.is_everything
         exceptions = ", except for what is refused or skipped above" if refused or restore_plan.skipped else ""
-        subject = f"{restored.messages:,} messages of {source.name} are" if only == MESSAGES else f"{source.name} is"
+        subject = f"{restored.messages:,} messages of {source.name} are" if is_of_messages else f"{source.name} is"
         click.echo(f"done: {subject} restored{exceptions}")
     return int(ExitCode.DEGRADED if restored.replicas else ExitCode.OK)
 

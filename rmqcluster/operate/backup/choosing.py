@@ -117,6 +117,10 @@ class _Chooser:
 
     def at(self, until: datetime, queues: Collection[QueueName]) -> BackupOffer:
         """Offer the backup of this time, unless a loss shortly before has left it without messages."""
+        # A notification names a loss by its second. The last backup until then may have read the queue after it.
+        named = [rescue for rescue in self.found if rescue.loss and int(rescue.at) == until.timestamp()]
+        if losses := [rescue for rescue in named if rescue.queue in queues and rescue.backup]:
+            return self._before(losses, queues)
         backup = last_until(self.backups, until)
         if _total(backup, queues):
             return BackupOffer(backup)

@@ -2,10 +2,13 @@
 
 import io
 import os
+from dataclasses import replace
 
 import pytest
 
 from rmqcluster.cli.main import run as run_command
+from rmqcluster.operate.command_reports import CommandReport
+from rmqcluster.operate.targets import requests
 from tests.support.backup_rig import memory_broker
 
 
@@ -16,7 +19,16 @@ def broker():
 
 
 @pytest.fixture
-def run(broker, tmp_path, monkeypatch, capsys, request):
+def history(monkeypatch):
+    """The commands that are reported for the history, which no Redis takes here."""
+    reports = []
+    kind = replace(requests._KINDS[CommandReport], answer=lambda _, report, __: reports.append(report) or {})
+    monkeypatch.setitem(requests._KINDS, CommandReport, kind)
+    return reports
+
+
+@pytest.fixture
+def run(broker, history, tmp_path, monkeypatch, capsys, request):
     """Gives the exit code and all output, which never has a secret. Nobody answers a question.
 
     A management API shows no messages. So backups go without them, unless the test has a fixture `queues` for those.

@@ -14,7 +14,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from rmqcluster.cli.deployment import ClusterDeployment
+from rmqcluster.cli.local.plain_hosts import PlainHosts
 from rmqcluster.deploy.backups.keys import KEY_FILE, ensure_keys
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
 from rmqcluster.operate.backup import archive, envelope
@@ -40,8 +40,8 @@ def new_keys(tmp_path, monkeypatch):
 
     def create(name="shop"):
         (directory := tmp_path / name).mkdir()
-        monkeypatch.setattr(ClusterDeployment, "key_directory", lambda _: directory)
-        monkeypatch.setattr(ClusterDeployment, "sealed_directory", lambda *_: b"sealed")
+        monkeypatch.setattr(PlainHosts, "key_directory", lambda _: directory)
+        monkeypatch.setattr(PlainHosts, "sealed_directory", lambda *_: b"sealed")
         return ensure_keys(directory)[0]
 
     return create
@@ -148,7 +148,7 @@ def test_a_new_cluster_needs_the_old_key_and_does_not_bury_the_old_backups(broke
 
     assert "backups of another cluster" in run(*NIGHTLY)[1]
     assert "another key" in run("restore", "kept")[1]
-    assert (run("restore", "kept", "--key", f"shop/{KEY_FILE}")[0], queues.messages) == (0, saved)
+    assert (run("restore", "kept", "--key", f"shop/{KEY_FILE}", "--yes")[0], queues.messages) == (0, saved)
     code, said = run(*NIGHTLY)
     assert (code, "rmqcluster:" in said, numbers()) == (0, False, [2, 3])
 
@@ -158,7 +158,7 @@ def test_encrypted_backups_are_not_followed_by_plain_ones(run, new_keys, monkeyp
     new_keys()
     run(*NIGHTLY), run("backup", "b.zip")
     good = FILE.read_bytes()
-    monkeypatch.setattr(ClusterDeployment, "key_directory", lambda _: None)
+    monkeypatch.setattr(PlainHosts, "key_directory", lambda _: None)
 
     assert (run(*NIGHTLY)[0], run("backup", "b.zip")[0], numbers(), FILE.read_bytes()) == (1, 1, [1], good)
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from rmqcluster.cli.deployment import ClusterDeployment
+from rmqcluster.cli.local.plain_hosts import PlainHosts
 from rmqcluster.cli.maintain import wanted_backup
 from rmqcluster.cluster.core.points import Gap, GapKind
 from rmqcluster.deploy.backups.keys import Keys
@@ -34,8 +34,8 @@ class ShopWithPoints(Shop):
         self.storages = [MemoryStorage(), MemoryStorage()]
         self.writers = [PointWriter(storage, KEY) for storage in self.storages]
         self.indexes = {}
-        monkeypatch.setattr(ClusterDeployment, "backup_keys", lambda _: Keys(KEY))
-        monkeypatch.setattr(ClusterDeployment, "point_storages", lambda _: self.storages)
+        monkeypatch.setattr(PlainHosts, "backup_keys", lambda _: Keys(KEY))
+        monkeypatch.setattr(PlainHosts, "point_storages", lambda _: self.storages)
         monkeypatch.setattr(wanted_backup, "datetime", SimpleNamespace(now=lambda _: self.now))
 
     def point(self, host=0, pins=(), gaps=(), seconds=60):
@@ -119,14 +119,15 @@ def test_a_later_deletion_of_the_few_new_messages_does_not_hide_the_purge(run, q
     assert "restore --at 2026-03-02T10:33:00+01:00 --queue orders" in said
 
 
-def test_a_point_that_began_just_before_the_purge_may_be_from_after_it(run, queues):
+@pytest.mark.parametrize("words", [(), ("--at", "09:31:01Z")])
+def test_a_point_that_began_just_before_the_purge_may_be_from_after_it(run, queues, words):
     queues.point(seconds=61)
     queues.purge("orders")
     queues.publish("orders", 1)
     queues.wait(seconds=-1)
     queues.point()
 
-    assert (run(*UNDO)[0], queues.messages["orders"][1:]) == (0, ORDERS)
+    assert (run(*UNDO, *words)[0], queues.messages["orders"][1:]) == (0, ORDERS)
 
 
 def test_an_earlier_purge_on_purpose_is_not_undone(run, queues):
@@ -140,11 +141,13 @@ def test_an_earlier_purge_on_purpose_is_not_undone(run, queues):
     assert (run(*UNDO)[0], queues.messages["orders"]) == (0, numbered("new", 5))
 
 
-def test_a_point_is_restored_only_with_consent_and_adds_only_after_a_loss(run, queues):
+def test_a_point_is_restored_only_with_consent_and_adds_only_after_a_loss(run, queues, history):
     queues.point()
     assert ("--add" in run(*UNDO)[1], queues.messages["orders"]) == (True, ORDERS)
     queues.purge("orders")
     assert (run("restore", "--queue", "orders")[0], "orders" in queues.messages) == (1, False)
+    run(*UNDO)
+    assert [(report.command, report.outcome) for report in history] == [("restore", "done")]
 
 
 @pytest.mark.parametrize(
