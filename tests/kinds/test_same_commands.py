@@ -29,8 +29,9 @@ release_on_a_stack = pytest.mark.parametrize(
 
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
-    "change changed_by_hand clients cluster_id do epoch lacking link_faults master members next operation paused "
-    "progress proxies reasons redis set_aside single_copies size tasks unchecked verdict warnings warnings_omitted"
+    "backups change changed_by_hand clients cluster_id do epoch lacking link_faults master members next notifies "
+    "operation paused progress proxies reasons redis risks set_aside single_copies size tasks unchecked verdict "
+    "warnings warnings_omitted"
 )
 # The keys of the JSON object, or of each row of a list.
 READING = {

@@ -182,7 +182,7 @@ def test_a_destination_that_is_away_full_or_damaged_costs_only_new_points(demo, 
         await_point(repository)
 
         fill(demo, "flood", 80, MIB)
-        await_obstacle("cannot write packs")
+        await_obstacle("full")
         demo.home.api("DELETE", "queues/%2Ffog/flood")
         await_point(repository)
         assert_readable(repository, range(first, first + 2))
