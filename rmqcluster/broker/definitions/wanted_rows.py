@@ -32,7 +32,7 @@ OPERATOR_POLICY = "operator_policy"
 CLUSTER_NAME = "cluster_name"  # the global parameter after which federation names its queues on other brokers
 # Global parameters that the cluster keeps for itself.
 _OF_THE_CLUSTER = (
-    *(PARAMETER, "rmqcluster_backup", "rmqcluster_restore", POINTS_PARAMETER, JOURNAL),
+    *(PARAMETER, "rmqcluster_backup", "rmqcluster_restore", "rmqcluster_restoring", POINTS_PARAMETER, JOURNAL),
     *("internal_cluster_id", "imported_definition_hash_value"),
 )
 # For each kind in the list "made" of the cluster's record: its section, and the field that has its name.

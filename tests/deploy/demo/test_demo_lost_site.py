@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+from contextlib import suppress
 
 import pika
 import pytest
@@ -102,8 +103,15 @@ def test_a_backup_outlives_the_leader_and_a_killed_restore_continues(tmp_path, k
         restore = ("--demo", "restore", str(file), "--queue", kind, "--into", "saved")
 
         def has_begun(_):
-            rows = demo.home.api("GET", "global-parameters")
-            return any(row["name"] == "rmqcluster_restore" and any(row["value"].values()) for row in rows)
+            """Looks for a first message. A stream is read, because its count lags."""
+            with demo.connection(1) as connection, suppress(pika.exceptions.ChannelClosedByBroker):
+                channel = connection.channel()
+                if kind != "stream":
+                    return channel.queue_declare("saved", passive=True).method.message_count > 0
+                channel.basic_qos(prefetch_count=1)
+                deliveries = channel.consume("saved", arguments={"x-stream-offset": "first"}, inactivity_timeout=0.2)
+                return next(deliveries)[0] is not None
+            return False
 
         with demo.killed_when(has_begun, *restore):
             pass
