@@ -189,16 +189,18 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
     with ended_in_order():
         change.platform.commit()
         change.platform.moves.update_aliases()
+        # An unhealthy cluster needs its points most. But those of a member that has moved come over only in `tidy`.
+        are_backups_first = not plan.steps and not any(map(fleet.origins, fleet.wanted))
+        if are_backups_first:
+            backup_steps.apply(target, change.backups)
         if not plan.steps:
-            backup_steps.apply(
-                target, change.backups
-            )  # even if the cluster is not healthy, which is when points matter most
             with waiting_for("the members", say) as progress:
                 await_health(change.platform, progress, "the members need no change")
         plan = rollout.follow(change.platform, plan, str(UP), "the members", yes=options.yes)
         change.platform.tidy()
-        if plan.steps:
+        if not are_backups_first:
             backup_steps.apply(target, change.backups)
+        if plan.steps:
             with waiting_for("the members", say) as progress:
                 await_health(change.platform, progress, "the change is applied")
     if change.backups.setup:

@@ -277,7 +277,7 @@ def test_a_member_that_leaves_loses_the_service_and_its_points_can_still_be_read
             absent.list("points")
 
 
-def test_the_points_move_with_their_member(shop):
+def test_the_points_move_with_their_member_even_if_that_command_was_killed(shop):
     shop.hosts["mq2"].write("/var/lib/rabbitmq/mnesia/rabbit@mq2/messages", "confirmed")
     shop.hosts["mq2"].write(point(shop), "a point")
     shop.set(MEMBER_HOSTS="mq1,mq2=mq4,mq3")
@@ -285,10 +285,9 @@ def test_the_points_move_with_their_member(shop):
     moving.platform.commit()
     moving.platform.copy_ahead("mq2", print)
     moving.platform.deploy(["mq2"])
-    moving.platform.observe()
+    shop.close()
 
-    moving.platform.tidy()
-    moving.backups.deploy(print)
+    assert run(["up"]) == ExitCode.OK
 
     assert [*instances(shop)] == ["mq1", "mq3", "mq4"]
     assert shop.hosts["mq4"].path(point(shop)).read_text() == "a point"
