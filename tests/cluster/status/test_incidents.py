@@ -36,7 +36,7 @@ WIPED_DISK = [
     event(517, A, "left", code=Code.LEFT, values=(C,)),
     event(521, C, "boot"),
     serves(540, C),
-    event(550, A, "done", operation="replace"),
+    event(550, A, "done", code=Code.REPAIR, operation="replace"),
 ]
 NIGHT = [
     *power_cut(100, B),

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from rmqcluster.base.text import is_node_name
 from rmqcluster.cluster.core.history_days import identity
-from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.operations import JOINS, OperationKind
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.sightings import SIGHTINGS, subject_of
@@ -94,7 +94,8 @@ def _unclaimed(drafts: Sequence[Draft], candidates: Sequence[Draft]) -> Iterator
             begun.append(waiting.pop())
         begun = [draft for draft in begun if draft.covers(at, AFTERMATH_SECONDS)]
         first = candidate.events[0]
-        is_repair = candidate.events[-1].code == Code.REPAIR and first.kind == "operation"
+        # Replacing a member is notified as a repair, but it is how the loss of a disk ends.
+        is_repair = candidate.events[-1].code == Code.REPAIR and operation_in(first)[0] not in ("", *JOINS)
         stands_alone = candidate.kind is IncidentKind.CHANGE or first.kind in _ALWAYS_NOTICES or is_repair
         if begun and not stands_alone:
             current = [draft for draft in begun if draft.covers(at, 0.0)]
