@@ -1,0 +1,94 @@
+"""A purge and a deletion on real brokers, undone from restore points and from a directory of encrypted backups."""
+
+import pika
+import pytest
+
+from tests.support.clusters.typed_demo import typed_demo
+from tests.support.common import PATIENCE_SECONDS, wait_until
+
+pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(900)]
+ORDERS = [b"order %d" % number for number in range(1200)]
+NEW = [b"new"] * 3
+UNDO = ("--demo", "restore", "--queue", "orders", "--yes")
+
+
+@pytest.fixture(scope="module")
+def demo():
+    with typed_demo(1) as started:
+        started.environment |= {"BACKUP": "1", "BACKUP_EVERY_SECONDS": "10", "TZ": "IST-5:30"}
+        started.run("--demo", "up", "--yes")
+        yield started
+
+
+@pytest.fixture
+def orders(demo):
+    """The queue has the orders, and is bound to amq.topic."""
+    with demo.connection(1) as connection:
+        channel = connection.channel()
+        channel.queue_declare("orders", durable=True, arguments={"x-queue-type": "quorum"})
+        channel.queue_bind("orders", "amq.topic", "sold")
+    publish(demo, ORDERS)
+
+
+def publish(demo, bodies):
+    with demo.connection(1) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for body in bodies:
+            channel.basic_publish("amq.topic", "sold", body, pika.BasicProperties(delivery_mode=2), mandatory=True)
+
+
+def consume_all(demo):
+    with demo.connection(1) as connection:
+        channel = connection.channel()
+        return list(iter(lambda: channel.basic_get("orders", auto_ack=True)[2], None))
+
+
+def lose(demo, method):
+    with demo.connection(1) as connection:
+        getattr(connection.channel(), method)("orders")
+
+
+def await_point(demo, messages):
+    def is_there():
+        points = demo.json("--demo", "backup", "list")["points"]
+        return points and points[-1]["messages"] == messages
+
+    wait_until(is_there, PATIENCE_SECONDS, f"a point has {messages} messages")
+
+
+@pytest.mark.usefixtures("orders")
+def test_a_restore_point_undoes_a_purge_and_a_deletion(demo):
+    await_point(demo, len(ORDERS))
+    lose(demo, "queue_purge")
+    publish(demo, NEW)
+    await_point(demo, len(NEW))
+    assert "+05:30  1,200" in demo.run("--demo", "backup", "list", "--queue", "orders")
+    assert "has less than" in demo.run("--demo", "restore", "--yes", code=1)
+
+    output = demo.run(*UNDO)
+
+    assert ("was purged by" in output, " IST (" in output) == (True, True)
+    assert "restored before" in demo.run(*UNDO, code=1)
+    await_point(demo, len(NEW + ORDERS))
+    lose(demo, "queue_delete")
+    await_point(demo, 0)
+    assert "was deleted by" in demo.run(*UNDO)
+    publish(demo, NEW)
+    assert consume_all(demo) == NEW + ORDERS + NEW
+
+
+@pytest.mark.usefixtures("orders")
+def test_rotation_keeps_the_encrypted_file_from_before_a_purge(demo):
+    directory, key = demo.top / "backups", ("--key", str(demo.directory / "backup.key"))
+    nightly = ("--demo", "backup", str(directory), "--keep", "1", *key)
+    demo.run(*nightly)
+    lose(demo, "queue_purge")
+    publish(demo, NEW)
+    for _ in range(2):
+        assert "kept for two weeks" in demo.run(*nightly)
+    assert [b"order" in file.read_bytes() for file in directory.iterdir()] == [False, False]
+
+    demo.run(*UNDO, str(directory), *key)
+
+    assert consume_all(demo) == NEW + ORDERS
