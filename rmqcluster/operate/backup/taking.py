@@ -27,13 +27,13 @@ from rmqcluster.deploy.backups.keys import KEY_FILE, Key
 from rmqcluster.errors import OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.backup import archive, directory
 from rmqcluster.operate.backup.archive import Dumped, Manifest, Predecessor, Sink
-from rmqcluster.operate.backup.batches import Omission, SavedQueue
+from rmqcluster.operate.backup.batches import READABLE_TYPES, Omission, SavedQueue
 from rmqcluster.operate.backup.brokers import EXACT_ROWS
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.directory import BackupDirectory, Pruned
 from rmqcluster.operate.backup.message_choice import QueueChoice
-from rmqcluster.operate.backup.message_saving import READABLE_TYPES, MessageOptions, MessageSource
+from rmqcluster.operate.backup.message_saving import MessageOptions, MessageSource
 from rmqcluster.operate.backup.references import Reference, dangling
 from rmqcluster.operate.backup.rescues import Candidate, LossRecord
 from rmqcluster.operate.backup.retention import is_temporary
