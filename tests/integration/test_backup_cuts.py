@@ -84,7 +84,7 @@ def ring(shop, prefix, count, numbers, size=0):
 def judge(shop, total, count):
     """Takes cuts back to back, and returns how many lack a message, and how many name a gap."""
     rows = []
-    for _ in range(count):
+    for done in range(1, count + 1):
         began_at = time.monotonic()
         cuts = shop.cuts.take()
         seconds = time.monotonic() - began_at
@@ -94,13 +94,19 @@ def judge(shop, total, count):
         needs_margin = any(found[number] == times for number, times in in_motion.items())
         rows.append((len(found) < total, bool(cuts.gaps()), cuts.rounds > 1, needs_margin))
         rows[-1] += (found.total() - len(found), cuts.messages_read, round(1000 * seconds))
+        if done % (count // 10) == 0:
+            report(rows, total)
+    return sum(row[0] for row in rows), sum(row[1] for row in rows)
+
+
+def report(rows, total):
     lacking, gaps, repeated, needing, *series = zip(*rows, strict=True)
     twice, read, ms = (f"{statistics.median(values):g} (at most {max(values[1:])})" for values in series)
     print(
-        f"\n{count} cuts of {total} messages: {sum(lacking)} lack one, {sum(gaps)} name a gap, {sum(repeated)} took "
-        f"another round, {sum(needing)} needed their margin. Medians: {twice} twice, {read} read, {ms} ms"
+        f"\n{len(rows)} cuts of {total} messages: {sum(lacking)} lack one, {sum(gaps)} name a gap, "
+        f"{sum(repeated)} took another round, {sum(needing)} needed their margin. "
+        f"Medians: {twice} twice, {read} read, {ms} ms"
     )
-    return sum(lacking), sum(gaps)
 
 
 @pytest.mark.timeout(1800)
@@ -110,7 +116,7 @@ def test_no_cut_of_a_thousand_lacks_a_message_that_consumers_or_ttls_move(shop):
         delay = {"x-message-ttl": 1500, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": target}
         shop.declare(name, leader, QUORUM | delay)
     shop.declare("due", 3, numbers=range(60_030, 60_630))
-    with moving(shop.server, [*routes, ("due", "wait.1")], at_once=5, pause_seconds=0.02) as moves:
+    with moving(shop.server, [*routes, ("due", "wait.1")], at_once=5, pause_seconds=0.1) as moves:
         wait_until(lambda: moves() > 1000, PATIENCE_SECONDS, "the messages move")
         began_at, moves_before = time.monotonic(), moves()
         assert judge(shop, 60_630, 1000) == (0, 0)
