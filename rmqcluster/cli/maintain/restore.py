@@ -87,10 +87,10 @@ def restore(
     run again.
     """
     options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over)
-    wanted = WantedBackup(file, at, address, key_file)
+    wanted = WantedBackup(file, at, address, key_file, hosts, rehearse)
     run = RunOptions(plan, yes, as_json)
     if abandon:
-        if wanted != WantedBackup() or only is not None or options != RestoreOptions() or rehearse:
+        if wanted != WantedBackup() or only is not None or options != RestoreOptions():
             raise click.UsageError("--abandon restores nothing, so it takes no backup and no choice")
         return _abandon(site_of(deployment), run)
     if into is not None and len(set(queues)) != 1:
@@ -104,7 +104,7 @@ def restore(
         if rehearse:
             return run_rehearsal(deployment, wanted, options.choice, as_json=as_json)
         if (file or address) and only is None and restore_progress.is_blank(deployment):
-            return _on_blank_hosts(deployment, wanted, hosts, run, skip_refused=skip_refused)
+            return _on_blank_hosts(deployment, wanted, run, skip_refused=skip_refused)
         if hosts is not None:
             raise click.UsageError("--hosts is for a whole restore with FILE or --from, in an empty directory")
         with wanted.opened(deployment, only, options.choice) as found:
@@ -114,16 +114,14 @@ def restore(
             return run_restore(site_of(deployment), source, only, options, run, skip_refused=skip_refused)
 
 
-def _on_blank_hosts(
-    deployment: AnyDeployment, wanted: WantedBackup, hosts: str | None, run: RunOptions, *, skip_refused: bool
-) -> int:
+def _on_blank_hosts(deployment: AnyDeployment, wanted: WantedBackup, run: RunOptions, *, skip_refused: bool) -> int:
     """Deploy the saved cluster from this directory, and restore everything into it."""
     from rmqcluster.cli.maintain import lost_site  # It needs Docker's SDK, which a member's image lacks.
 
     if wanted.file is None and wanted.at is None:
         wanted = replace(wanted, at=restore_progress.begun_from())
     with wanted.opened(deployment, None, QueueChoice()) as found:
-        site = lost_site.rebuild(found, wanted.address, hosts, run)
+        site = lost_site.rebuild(found, wanted.address, wanted.hosts, run)
         if run.only_plan:
             return int(ExitCode.OK)
         source = replace(found.source, lines=(), asks=False, argument="")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.base.commands import shell_word
 from rmqcluster.base.moments import parse_moment
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.backup_site import keys_of, points_of, site_of
@@ -32,12 +33,14 @@ class FoundBackup:
 
 @dataclass(frozen=True, slots=True)
 class WantedBackup:
-    """The values of FILE, `--at`, `--from` and `--key`."""
+    """The values of FILE, `--at`, `--from`, `--key`, `--hosts` and `--rehearse`."""
 
     file: Path | None = None
     at: str | None = None
     address: str | None = None
     key_file: Path | None = None
+    hosts: str | None = None
+    is_rehearsed: bool = False
 
     def __post_init__(self) -> None:
         if self.file is not None and (self.at, self.address) != (None, None):
@@ -58,8 +61,15 @@ class WantedBackup:
                 yield FoundBackup(source, keys, has_own_key)
             return
         with points_of(deployment, keys, self.address) as points:
-            if choice.is_everything:
-                source = point_choice.whole(points, time, only)
+            if self.is_rehearsed:
+                source = point_choice.for_rehearsal(points, time)
+            elif choice.is_everything:
+                source = point_choice.whole(points, time, only, self._options())
             else:
                 source = point_choice.for_queues(site, points, time, choice)
             yield FoundBackup(source, keys, has_own_key, points)
+
+    def _options(self) -> str:
+        """Return the options that a command needs in order to restore another of the same points to the same place."""
+        given = {"--from": self.address, "--key": self.key_file, "--hosts": self.hosts}
+        return " ".join(f"{option} {shell_word(str(value))}" for option, value in given.items() if value is not None)

@@ -24,10 +24,11 @@ class WantedTime(NamedTuple):
     has_seconds: bool  # Only then can it name one point, as a file's name does.
 
 
-def whole(found: PointList, wanted: WantedTime | None, only: str | None) -> RestoreSource:
+def whole(found: PointList, wanted: WantedTime | None, only: str | None, options: str = "") -> RestoreSource:
     """Open the last point until this time, or the newest. This needs no running cluster.
 
     Raises OperationRefused if that point has lost much of what an earlier one has, unless its exact time was given.
+    `options` are the words that the advised commands have to repeat.
     """
     points = _all(found)
     point = points[-1] if wanted is None else choosing.last_until(points, wanted.moment)
@@ -35,7 +36,7 @@ def whole(found: PointList, wanted: WantedTime | None, only: str | None) -> Rest
     if wanted is None or not wanted.has_seconds or point.at.replace(microsecond=0) != wanted.moment:
         for other in earlier:
             if lost := ", ".join(_losses(other, point, only)):
-                more = f" --only {only}" if only else ""
+                more = (f" --only {only}" if only else "") + (f" {options}" if options else "")
                 raise choosing.refusal(
                     f"{point.label} has less than {other.label} ({lost}). Choose one by its exact time:\n"
                     f"  the earlier:  {Command(f'restore --at {other.time}{more}')}\n"
@@ -44,6 +45,13 @@ def whole(found: PointList, wanted: WantedTime | None, only: str | None) -> Rest
     pinned = [other for other in earlier if other.pin and only in (None, MESSAGES)][: choosing.NOTES_MAX]
     notes = [f"note: {other.label} is the last one {printable(other.pin, 200)}" for other in pinned]
     return _opened(point, wanted, [*notes, *(f"note: it lacks {line}" for line in point_reports.gap_lines(point))])
+
+
+def for_rehearsal(found: PointList, wanted: WantedTime | None) -> RestoreSource:
+    """Open the last point until this time, or the newest, however little it has."""
+    points = _all(found)
+    point = points[-1] if wanted is None else choosing.last_until(points, wanted.moment)
+    return _opened(point, wanted, [f"note: it lacks {line}" for line in point_reports.gap_lines(point)])
 
 
 def _losses(earlier: ListedPoint, later: ListedPoint, only: str | None) -> Iterator[str]:

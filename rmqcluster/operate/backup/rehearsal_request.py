@@ -26,6 +26,7 @@ from rmqcluster.operate.backup.message_saving import MessageOptions, MessageSour
 from rmqcluster.operate.backup.rehearsing import RehearsalRequest
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.throw_away_broker import throw_away_broker
+from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.session import Session
 
 if TYPE_CHECKING:
@@ -116,8 +117,10 @@ def answer(session: Session, request: RehearsalRequest, operator: "Operator") ->
 
 
 def _site(broker: Session) -> BackupSite:
+    silent = LocalOperator(lambda _: None)
+
     def ask_about_messages(verb: str, argument: Any, operator: "Operator | None") -> Any:
-        return message_requests.answer(broker, BackupMessagesRequest(verb, argument), operator)
+        return message_requests.answer(broker, BackupMessagesRequest(verb, argument), operator or silent)
 
     return BackupSite(
         lambda verb, argument: brokers.answer(broker, verb, argument),

@@ -183,7 +183,7 @@ def test_shortly_after_midnight_a_time_is_yesterdays(run, queues):
 
 
 @pytest.mark.parametrize("loss", ["definitions", "messages", "founded again"])
-def test_a_whole_restore_takes_an_emptied_cluster_only_by_its_exact_time(broker, run, queues, loss):
+def test_a_whole_restore_takes_an_emptied_cluster_only_by_its_exact_time(broker, run, queues, loss, tmp_path):
     queues.publish("orders", 1000)
     last = queues.point()
     queues.messages = {}
@@ -199,6 +199,8 @@ def test_a_whole_restore_takes_an_emptied_cluster_only_by_its_exact_time(broker,
     for words in ((), ("--at", "10:31")):
         code, said = run("restore", *words, "--yes")
         assert (code, "restore --at 2026-03-02T10:30:00+01:00" in said, broker.imports) == (1, True, [])
+    (key_file := tmp_path / "my key").write_text(Keys(KEY).as_text())
+    assert f"10:30:00+01:00 --key '{key_file}'" in run("restore", "--key", str(key_file))[1]
     assert run("restore", "--at", "10:31:00", "--plan")[0] == 0
     assert (run("restore", "--at", "10:30", "--yes")[0], len(queues.messages["orders"])) == (0, 1050)
 
