@@ -195,7 +195,7 @@ class Provisioner:
             files = last_applied.files
         else:
             files = applied.lineage(self._file_fingerprint, last_applied, held)
-        head = {"cluster_id": cluster_id, "stamp": self._stamp_wanted(comparison.record)}
+        head = {**_ids(comparison.record, cluster_id), "stamp": self._stamp_wanted(comparison.record)}
         self._withheld = comparison.to_withhold(self._counter())
         changes = [change for change in comparison.changes() if change.key not in self._withheld]
         self._reconcile(comparison, head, files, held, changes, self._choice.to_record(comparison.record, members))
@@ -249,7 +249,7 @@ class Provisioner:
         discards.check_agreed(comparison.discards(changes, self._counter()), handover.get("may_discard", ()))
         covers_our_settings = any(self._settings_hash in origin or self._rest_hash in origin for origin in origins)
         head = {
-            "cluster_id": comparison.record.get("cluster_id"),
+            **_ids(comparison.record, comparison.record.get("cluster_id")),
             "stamp": stamp if covers_our_settings else self.stamp,
         }
         files = applied.lineage(source.fingerprint, last_applied, held)
@@ -456,6 +456,12 @@ class Provisioner:
         if unreported := deleted - self._reported_queues:
             self.on_deleted_queues(tuple(sorted(unreported)))
         self._reported_queues = deleted
+
+
+def _ids(record: Mapping[str, Any], cluster_id: str | None) -> dict[str, Any]:
+    """Return the ids for the next record. It keeps the one from before a `recover`, so that restore points go on."""
+    former_id = record.get("former_id" if record.get("cluster_id") == cluster_id else "cluster_id")
+    return {"cluster_id": cluster_id} | ({"former_id": former_id} if former_id else {})
 
 
 def _summary(before: Compared, after: Compared, agreed: Collection[str]) -> str:

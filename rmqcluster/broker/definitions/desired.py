@@ -21,7 +21,7 @@ from rmqcluster.broker.version import as_numbers
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT  # means "unlimited"
 
 # The name of our policies, and of our global parameter, the cluster's record of its provisioning. That has the
-# fields "cluster_id", "stamp", "made", "covers" and "applied".
+# fields "cluster_id", "stamp", "made", "covers" and "applied", and after a `recover` also "former_id".
 PARAMETER = "rmqcluster"
 _NOTHING = "^$"
 _EVERYTHING = ".*"

@@ -570,3 +570,15 @@ def test_an_exported_policy_that_the_broker_derives_is_not_imported() -> None:
     broker = Broker()
     Provisioner(SETTINGS, {**(DEFINITIONS or {}), "parameters": [derived]}, broker).provision("c1")
     assert broker.of("parameters") == []
+
+
+def test_the_record_keeps_the_id_from_before_a_recover():
+    broker = Broker()
+    holder = member(broker, with_ttl(1))
+    holder.provision("c1")
+    assert "former_id" not in broker.ours
+
+    holder.provision("c2")
+    applied_by(holder, broker, with_ttl(2))
+    holder.provision("c2")
+    assert (broker.ours["cluster_id"], broker.ours["former_id"]) == ("c2", "c1")
