@@ -16,10 +16,10 @@ from rmqcluster.cli.runner import Question, RunOptions, confirm, recorded
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, waiting_for, warn
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
-from rmqcluster.operate.backup import message_reports, reports, restore_mark, restoring, sources
+from rmqcluster.operate.backup import message_reports, reports, restore_mark, restoring, sources, taking
 from rmqcluster.operate.backup.backup import Backup
 from rmqcluster.operate.backup.choosing import REFUSED
-from rmqcluster.operate.backup.contents import QueueName
+from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, QueueName
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
 from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS, RestorePlan
@@ -92,7 +92,7 @@ def restore(
     if abandon:
         if wanted != WantedBackup() or only is not None or options != RestoreOptions():
             raise click.UsageError("--abandon restores nothing, so it takes no backup and no choice")
-        return _abandon(site_of(deployment), run)
+        return _abandon(deployment, run)
     if into is not None and len(set(queues)) != 1:
         raise click.UsageError("--into needs exactly one --queue")
     if only in (DEFINITIONS, TASKS) and options != RestoreOptions():
@@ -111,7 +111,10 @@ def restore(
             source = found.source
             if only is None and source.backup.directory and not found.has_own_key:
                 source = replace(source, lines=(*source.lines, OTHER_SECRETS), asks=True)
-            return run_restore(site_of(deployment), source, only, options, run, skip_refused=skip_refused)
+            code = run_restore(site_of(deployment), source, only, options, run, skip_refused=skip_refused)
+        if only is None and not plan:
+            restore_progress.end_for(deployment)
+        return code
 
 
 def _on_blank_hosts(deployment: AnyDeployment, wanted: WantedBackup, run: RunOptions, *, skip_refused: bool) -> int:
@@ -131,13 +134,18 @@ def _on_blank_hosts(deployment: AnyDeployment, wanted: WantedBackup, run: RunOpt
     return code
 
 
-def _abandon(site: BackupSite, run: RunOptions) -> int:
-    """Remove the mark of an unfinished restore, if there is one."""
-    is_unfinished = restore_mark.is_unfinished(site.contents())
+def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:
+    """Remove the marks of an unfinished restore, if there is one."""
+    site = site_of(deployment)
+    running = site.contents()
+    is_unfinished = restore_mark.is_unfinished(running)
     text = "a restore is unfinished, so no restore point is made" if is_unfinished else "no restore is unfinished"
     if is_unfinished and not run.only_plan:
         confirm(Question("The cluster will be backed up as it is, half restored. Continue?"), run)
+        source_id = running.parameter(restore_mark.RESTORE_PARAMETER).get("of")
+        taking.record(site, {**site.contents().parameter(BACKUP_PARAMETER), "abandoned": source_id})
         restore_mark.clear(site)
+        restore_progress.end_for(deployment)
         text = "done: the restore is given up. What it has restored stays"
     echo_json({"was_unfinished": is_unfinished}) if run.as_json else click.echo(text)
     return int(ExitCode.OK)

@@ -31,3 +31,9 @@ def begun_from() -> str | None:
 
 def end() -> None:
     MARK.unlink(missing_ok=True)
+
+
+def end_for(deployment: AnyDeployment) -> None:
+    """Remove the mark, unless an option names another cluster. A later restore would add its old messages unasked."""
+    if MARK.exists() and not deployment.target.option:
+        end()

@@ -17,6 +17,7 @@ from rmqcluster.operate.backup.exact import RING
 
 # The global parameter that records the last backup. "at" is its Unix time, "messages_at" that of the last one with
 # the messages of all queues, and "continues" is the id of the cluster whose backup was restored here.
+# "abandoned" is that id if the restore was given up: restore points then go on, but no backup file is replaced.
 BACKUP_PARAMETER = "rmqcluster_backup"
 COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")  # for reports and retention
 # The fields of a row that hold names.
