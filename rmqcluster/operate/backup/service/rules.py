@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from rmqcluster.base.text import listed, printable
+from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.cluster.core.points import Gap, GapKind, Obstacle, ObstacleKind
 from rmqcluster.cluster.core.queues.purges import QueueLoss
 from rmqcluster.cluster.core.versions import series
@@ -36,6 +37,7 @@ def obstacle(inventory: Inventory, points: Sequence[PointSummary] = ()) -> Obsta
     """Return why this cluster must neither add to these points nor expire them, or None if it may.
 
     A restored cluster continues the points of the one that it was restored from, until a later one takes over in turn.
+    So does one whose restore was given up, and one to which `recover` has given a new id.
     """
     if not inventory.cluster_id:
         return Obstacle(ObstacleKind.BLANK)
@@ -43,9 +45,10 @@ def obstacle(inventory: Inventory, points: Sequence[PointSummary] = ()) -> Obsta
         return Obstacle(ObstacleKind.RESTORING)
     if not points or points[-1].cluster_id == inventory.cluster_id:
         return None
-    continued = inventory.parameter(BACKUP_PARAMETER).get("continues")
+    record = inventory.parameter(BACKUP_PARAMETER)
+    continued = (record.get("continues"), record.get("abandoned"), inventory.parameter(PARAMETER).get("former_id"))
     writers = [point.cluster_id for point in points]
-    if continued == writers[-1] or (continued in writers and inventory.cluster_id not in writers):
+    if writers[-1] in continued or (inventory.cluster_id not in writers and any(each in writers for each in continued)):
         return None
     return Obstacle(ObstacleKind.FOREIGN, f"cluster {writers[-1][:8]}")
 
