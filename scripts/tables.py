@@ -7,7 +7,7 @@ import re
 import textwrap
 import tomllib
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from operator import attrgetter
 from pathlib import Path
@@ -41,7 +41,9 @@ TOP = Path(__file__).parent.parent
 SHARED_FLAGS = ("--json", "--plan", "--yes", "--no-wait")
 # Methods that only the library's own connection and bus call.
 CALLBACKS = {"hello", "joined", "left", "lost", "missed", "opened", "read", "refused", "serve", "tick"}
-LIKE_TASKS = {"AsyncTasks", "FakeTasks", "FakeAsyncTasks"}  # their methods are described once, under `Tasks`
+# Their methods are described once, under the plain class that they follow.
+TWINS = {"AsyncConsumer", "AsyncDelivery", "AsyncPublisher", "AsyncTasks", "FakeTasks", "FakeAsyncTasks"}
+METHOD_NAME = re.compile(r"\.(\w+)\(")
 COMMENTED_VARIABLES = re.compile(r"((?:^# .*\n)+)((?:^#?[A-Z]\w*=.*\n)+)", re.MULTILINE)
 PROTOCOLS = {"__enter__": "with", "__aenter__": "async with", "__iter__": "for", "__aiter__": "async for"}
 
@@ -225,11 +227,13 @@ def api() -> str:
     for package in map(importlib.import_module, ("rmqcluster.client", "rmqcluster.tasks", "rmqcluster.tasks.testing")):
         parts.append(f"## `{package.__name__}`")
         for name in package.__all__:
-            parts += [f"### `{name}`", *_described(getattr(package, name))]
+            plain = _described(getattr(package, name.removeprefix("Async"))) if name.startswith("Async") else []
+            parts += [f"### `{name}`", *_described(getattr(package, name), plain)]
     return "\n\n".join(parts)
 
 
-def _described(public: Any) -> list[str]:
+def _described(public: Any, plain: Sequence[str] = ()) -> list[str]:
+    """`plain` describes the twin of an `Async` class. A method that only adds `await` to one of those is just named."""
     if not inspect.isclass(public):
         return _function(public, public.__name__)
     [source] = ast.parse(inspect.getsource(public)).body
@@ -251,8 +255,14 @@ def _described(public: Any) -> list[str]:
         if is_written and name not in CALLBACKS and (name in ("__init__", "__call__") or not name.startswith("_")):
             called = public.__name__ if name == "__init__" else f"{public.__name__}.{name}"
             methods.append(_function(function, called, is_property=isinstance(member, property)))
-    if public.__name__ in LIKE_TASKS:
-        parts.append("\n".join(signature for signature, *_ in methods).replace("```\n```python\n", ""))
+    if public.__name__ in TWINS:
+        alike = [signature for signature, *_ in methods if signature.replace("await Async", "") in plain]
+        own = [signature for signature, *_ in methods if signature not in alike]
+        names = ", ".join(f"`{METHOD_NAME.findall(signature)[0]}`" for signature in alike)
+        parts += [
+            "\n".join(own).replace("```\n```python\n", ""),
+            names and f"Awaited, but otherwise the same: {names}.",
+        ]
     else:
         parts += [part for method in methods for part in method]
     return [part for part in parts if part]
