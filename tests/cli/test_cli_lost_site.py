@@ -2,6 +2,7 @@
 
 import io
 import os
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
@@ -125,3 +126,24 @@ def test_a_backup_service_that_cannot_be_deployed_does_not_hold_up_the_restore(t
     lost_site._deploy(SimpleNamespace(up=up), RunOptions(yes=True))
 
     assert "warning: pip cannot download pyrage" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("deployed", "is_refused"), [("shop", True), ("other", False)])
+def test_a_stack_that_is_deployed_is_not_taken_for_blank_hosts(monkeypatch, deployed, is_refused):
+    engine = SimpleNamespace(
+        nodes=tuple, services=lambda stack: {"rabbitmq1": 1} if stack == deployed else {}, close=lambda: None
+    )
+    monkeypatch.setattr(lost_site, "Engine", lambda _: engine)
+    with pytest.raises(OperationRefused, match="stack shop is deployed") if is_refused else nullcontext():
+        assert lost_site._for_these_hosts(files(b"STACK=shop\n"), None).settings == {"STACK": "shop"}
+
+
+def test_a_restore_that_another_command_has_ended_is_not_continued(site, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(restore_progress, "end", lambda: None)
+        run([*site.words, "--yes"])
+    source = SimpleNamespace(backup=SimpleNamespace(directory=None))
+    monkeypatch.setattr(restore.WantedBackup, "opened", lambda *_: nullcontext(SimpleNamespace(source=source)))
+
+    for more, is_unfinished in ((["--plan"], True), (["--only", "tasks"], True), ([], False)):
+        assert (run(["restore", *more]), restore_progress.MARK.exists()) == (0, is_unfinished)

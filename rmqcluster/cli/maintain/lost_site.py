@@ -87,6 +87,11 @@ def _for_these_hosts(saved: ClusterFiles, hosts: str | None) -> ClusterFiles:
     if hosts is not None:
         raise WrongArgument("the saved cluster is a stack, so it takes no --hosts. Type this on a manager of a Swarm")
     with closing(Engine(os.environ)) as engine:
+        if engine.services(stack := saved.settings.get("STACK", DEFAULT_STACK)):
+            raise OperationRefused(
+                f"refused, nothing was changed: stack {stack} is deployed on this Swarm, and would get its messages "
+                "twice. To restore into it, type this in its own directory"
+            )
         return new_site.on_swarm(saved, {name for node in engine.nodes() for name in (node.name, node.id)})
 
 
