@@ -43,15 +43,15 @@ def rates_in_turn(contenders: Mapping[str, tuple[Side, Side]], flood: Flood) -> 
     """Return the confirms a second of each contender, which is a side to flood and the side that rests meanwhile."""
     rates = defaultdict(list)
     with ExitStack() as ends:
-        clients = {name: ends.enter_context(_floods(side, name, flood)) for name, (side, _) in contenders.items()}
+        clients = {name: ends.enter_context(floods(side, name, flood)) for name, (side, _) in contenders.items()}
         for _ in range(flood.turns):
             for name, (_side, resting) in contenders.items():
-                rates[name].append(_take_turn(clients[name], resting.server_pids(), flood.turn_seconds))
+                rates[name].append(take_turn(clients[name], resting.server_pids(), flood.turn_seconds))
     return {name: mean(figures) for name, figures in rates.items()}
 
 
 @contextmanager
-def _floods(side: Side, prefix: str, flood: Flood) -> Iterator[list[Crowd]]:
+def floods(side: Side, prefix: str, flood: Flood) -> Iterator[list[Crowd]]:
     """Yield stopped clients, each on the member that leads its queues. Their places would otherwise decide the rate."""
     with side.quorum_queues(3 * QUEUES_PER_MEMBER, prefix) as queues, ExitStack() as ends:
         crowds = []
@@ -67,17 +67,17 @@ def _floods(side: Side, prefix: str, flood: Flood) -> Iterator[list[Crowd]]:
         yield crowds
 
 
-def _take_turn(floods: Sequence[Crowd], resting_pids: Sequence[int], seconds: float) -> float:
+def take_turn(crowds: Sequence[Crowd], resting_pids: Sequence[int], seconds: float) -> float:
     """Return the rate, raised by the share of the processors that the other side's servers have taken meanwhile."""
-    for flood in floods:
+    for flood in crowds:
         os.kill(flood.pid, signal.SIGCONT)
     time.sleep(WARM_UP_SECONDS)
-    counts_before = [flood.counts for flood in floods]
+    counts_before = [flood.counts for flood in crowds]
     resting_before = cpu_seconds(resting_pids)
     time.sleep(seconds)
-    counts_after = [flood.counts for flood in floods]
+    counts_after = [flood.counts for flood in crowds]
     resting_share = (cpu_seconds(resting_pids) - resting_before) / seconds / len(os.sched_getaffinity(0))
-    for flood in floods:
+    for flood in crowds:
         os.kill(flood.pid, signal.SIGSTOP)
     rate = sum(
         1000 * (after["confirms"] - before["confirms"]) / max(1, after["milliseconds"] - before["milliseconds"])
