@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -14,7 +14,7 @@ from rmqcluster.deploy.hosts.project import HostsProject, host_of
 from rmqcluster.deploy.swarm.project import environment
 from tests.support.clusters.hosts_rig import wheel
 from tests.support.drivers.traffic import SPARSE_SECONDS, Traffic, goes_on
-from tests.support.systemd.files import succeed
+from tests.support.systemd.files import dependency_wheels, succeed
 from tests.support.systemd.testbed import SystemdTestbed
 
 COMMAND_SECONDS = 900
@@ -27,14 +27,18 @@ def install(top: Path) -> Path:
 
 
 class Workstation:
-    """Types commands in `directory`. Its ssh reaches only the testbed's hosts."""
+    """Types commands in `directory`. Its ssh reaches only the testbed's hosts, and its pip only their wheels."""
 
-    def __init__(self, testbed: SystemdTestbed, installed: Path, directory: Path) -> None:
+    def __init__(
+        self, testbed: SystemdTestbed, installed: Path, directory: Path, variables: Mapping[str, str] | None = None
+    ) -> None:
         self.hosts = testbed.hosts
+        self.installed = installed
         self.directory = directory
         self.printed = ""
         self.program = ["-m", "rmqcluster"]  # the arguments of Python that start the command
         self._environment = {**os.environ, **testbed.ssh_environment, "PYTHONPATH": str(installed)}
+        self._environment |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(dependency_wheels()), **(variables or {})}
         directory.mkdir(exist_ok=True)
 
     def start(self, *words: str) -> subprocess.Popen[str]:
