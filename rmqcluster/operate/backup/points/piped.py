@@ -167,7 +167,7 @@ def _answer(directory: Path, verb: str, name: str) -> tuple[dict[str, Any], byte
             content = (directory / name).read_bytes()
             return {"size": len(content)}, content
         return {}, b""
-    sizes = {}
+    sizes: dict[str, int] = {}
     with suppress(FileNotFoundError), os.scandir(directory / name) as entries:
         for entry in entries:
             with suppress(FileNotFoundError):  # it has just expired
