@@ -8,7 +8,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from rmqcluster.base.config import table
-from rmqcluster.deploy.swarm.project import proxy_wiring, wiring, worker_wiring
+from rmqcluster.deploy.swarm.project import backup_wiring, proxy_wiring, wiring, worker_wiring
 from rmqcluster.deploy.swarm.project.unused_settings import OF_COMMANDS
 
 # Without a dash, which some versions of `docker stack deploy` take for the start of a default.
@@ -112,6 +112,7 @@ def test_the_example_has_every_variable_of_the_stack_and_invents_none() -> None:
     read |= {"RABBITMQ1_AMQPS_PORT", "RABBITMQ1_TLS_CONSOLE_PORT", "REDIS_TLS_PUBLISHED_PORT"}
     read |= {"RABBITMQ1_MQTT_PORT", "RABBITMQ1_MQTT_TLS_PORT"}
     read |= {proxy_wiring.IMAGE, proxy_wiring.PLACEMENT}
+    read |= {backup_wiring.IMAGE, backup_wiring.PLACEMENT, backup_wiring.MEMORY}
     read |= {f"PROXY_{protocol.upper()}{tls}_PORT" for protocol in proxy_wiring.HOST_PORTS for tls in ("", "S")}
 
     assert read <= listed

@@ -37,7 +37,7 @@ def terminal(single: Swarm, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 def test_it_runs_without_the_task_services(terminal: Terminal) -> None:
     services = terminal.type("docker service ls --format '{{.Name}}'").split()
 
-    assert set(services) == {f"fog_{name}" for name in (*BROKERS, "rabbitmq-proxy", "redis")}
+    assert set(services) == {f"fog_{name}" for name in (*BROKERS, "rabbitmq-backup", "rabbitmq-proxy", "redis")}
     wait_until(lambda: _is_measured(terminal), WHOLE_SECONDS, "every kind of warning is checked")
     wait_until(
         lambda: '"number"' in terminal.type("rmqcluster backup list --json || true"), WHOLE_SECONDS, "a point is made"

@@ -87,7 +87,7 @@ def test_a_new_row_reaches_its_services(outcomes):
     assert reached == {
         **{f"rabbitmq{number}": ["SECONDS", "USER", "KEY_FILE"] for number in (1, 2, 3)},
         **{f"worker-{tier}": ["USER"] for tier in ("small", "medium", "large")},
-        **{name: [] for name in ("scheduler", "redis", "postgres", "rabbitmq-proxy")},
+        **{name: [] for name in ("scheduler", "redis", "postgres", "rabbitmq-proxy", "rabbitmq-backup")},
     }
     assert "canary" not in json.dumps(stack)
 

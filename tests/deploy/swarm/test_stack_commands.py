@@ -184,7 +184,7 @@ def test_up_says_all_that_is_missing_at_once(server: EngineServer, run: Run, mon
     lines = err.splitlines()
 
     assert code == 78
-    assert [advised(line) for line in lines[1:]] == ["init", *["build"] * 5, "SINGLE_HOST=1 up"]
+    assert [advised(line) for line in lines[1:]] == ["init", *["build"] * 6, "SINGLE_HOST=1 up"]
     assert server.changes == []
 
 

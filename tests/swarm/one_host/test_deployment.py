@@ -76,6 +76,21 @@ def test_a_task_runs(stack: Stack) -> None:
 
 
 @pytest.mark.smoke
+def test_it_makes_restore_points_unasked(stack: Stack, images: Images) -> None:
+    if images.suite not in ("sid", OFFICIAL):
+        pytest.skip("messages are saved from RabbitMQ 4.2 on")
+
+    def is_complete() -> bool:
+        return (stack.status().get("backups") or {}).get("complete_point_age_seconds") is not None
+
+    wait_until(is_complete, COMES_BACK_SECONDS, "the status has a point that lacks nothing")
+    newest = json.loads(stack.succeeds("backup", "list", "--json"))["points"][-1]
+
+    assert (newest["place"], newest["directory_included"]) == ("the volume on manager1", True)
+    assert newest["tasks"] is not None
+
+
+@pytest.mark.smoke
 def test_the_workload_is_checked(stack: Stack, images: Images) -> None:
     """The meters read RabbitMQ's internals, so each new version has to be tried."""
     if images.suite == "bookworm":

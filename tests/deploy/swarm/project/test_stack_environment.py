@@ -39,7 +39,7 @@ def test_every_empty_secret_is_filled_in(tmp_path: Path) -> None:
     assert len({values[name] for name in SECRETS}) == len(SECRETS)
     assert min(len(values[name]) for name in SECRETS) >= 32
     assert values == environment.read(EXAMPLE, {}) | {name: values[name] for name in SECRETS}
-    assert len(target.read_text().splitlines()) <= 49
+    assert len(target.read_text().splitlines()) <= 50
 
 
 def test_two_writings_have_nothing_in_common(tmp_path: Path) -> None:

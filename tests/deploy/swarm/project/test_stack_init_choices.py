@@ -24,7 +24,7 @@ def test_the_options_decide_what_is_built_and_deployed() -> None:
     build = build_settings.settings(project)
 
     assert project.warnings == ()
-    assert set(stack["services"]) == {"rabbitmq1", "rabbitmq2", "rabbitmq3", "rabbitmq-proxy", "redis"}
+    assert set(stack["services"]) == {*(f"rabbitmq{end}" for end in (1, 2, 3, "-proxy", "-backup")), "redis"}
     assert member["deploy"]["placement"]["constraints"] == [wanted.ON_ANY_MANAGER]
     assert member["environment"]["RMQCLUSTER_QUORUM_VHOSTS"] == "all"
     assert (build["PARTS"], build["TASKS"], build["HAS_APP"]) == ("broker redis proxy", "", "")
