@@ -1,0 +1,156 @@
+"""A stack as `init` writes it backs itself up, through a mistake, the loss of a host, and the loss of all."""
+
+import json
+import shutil
+import time
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from rmqcluster.base.retry import Retry
+from rmqcluster.cluster.core.points import POINTS_PARAMETER
+from rmqcluster.deploy.swarm.facts import BACKUP
+from rmqcluster.deploy.swarm.project import environment
+from tests.support import printed_lines
+from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.counted_site import LETTER_COUNT, LETTERS, CountedSite
+from tests.support.storage_servers import S3Server, s3_server
+from tests.support.swarm import engine_suite
+from tests.support.swarm.hosts import Host
+from tests.support.swarm.images import BUILDER, Images
+from tests.support.swarm.stack import restarted
+from tests.support.swarm.swarms import Swarm
+from tests.swarm.typed import Terminal
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
+
+PROXY_PORT = 5681
+POLL_SECONDS = 5.0
+
+
+def place_workers(swarm: Swarm) -> None:
+    for label, host in zip(("worker1", "worker2"), swarm.hosts[1:], strict=True):
+        swarm.manager.docker("node", "update", "--label-add", f"{label}=true", host.name)
+
+
+def await_point(terminal: Terminal, place: str = "", *, may_have_gaps: bool = False) -> dict:
+    """Return the first point that was begun after this call, and whose place begins like this."""
+    began_at = time.time()
+
+    def last_point() -> dict | None:
+        member = terminal.host.docker("ps", "--quiet", "--filter", "name=_rabbitmq[0-9]")
+        status = terminal.host.run("docker", "exec", member, "rmqcluster", "status", "--json")
+        point = (json.loads(status.stdout or "{}").get("backups") or {}).get("last_point")
+        is_new = point and point["at"] > began_at and point["place"].startswith(place)
+        return point if is_new and (may_have_gaps or not point["gaps"]) else None
+
+    point = Retry(PATIENCE_SECONDS, POLL_SECONDS).until(last_point)
+    assert point, terminal.type("rmqcluster status; rmqcluster logs backup")
+    return point
+
+
+def undo_a_purge(terminal: Terminal, site: CountedSite) -> None:
+    site.purge_letters()
+    assert f"done: {LETTER_COUNT} messages" in terminal.type(f"rmqcluster restore --queue {LETTERS} --yes")
+    site.assert_letters()
+
+
+def use_the_volumes(swarm: Swarm, directory: Path, site: CountedSite) -> None:
+    """The commands are typed on a host whose volume does not have the point."""
+    point = await_point(Terminal(swarm.manager, directory))
+    terminal = Terminal(next(host for host in swarm.hosts if host.name != point["place"]), directory)
+    assert point["is_local"]
+    assert f"the volume on {point['place']}" in terminal.type(f"rmqcluster backup list --queue {LETTERS}")
+    undo_a_purge(terminal, site)
+    assert "one-shot" not in terminal.type("docker service ls")
+
+
+def send_points_to(storage: S3Server, terminal: Terminal) -> None:
+    dotenv = terminal.directory / ".env"
+    environment.set_values(dotenv, storage.settings | {"BACKUP_S3_SECRET": "mistyped", "BACKUP_EVERY_SECONDS": ""})
+    assert "restore points cannot go to BACKUP_TO" in terminal.type("rmqcluster up", code=1)
+    environment.set_values(dotenv, storage.settings)
+    output = terminal.type("rmqcluster up")
+    assert restarted(output) == []
+    assert "Restore points go to s3://vault/shop." in output
+
+
+def assert_no_secret_shows(host: Host, storage: S3Server) -> None:
+    visible = host.docker("service", "inspect", *host.docker("service", "ls", "--quiet").split())
+    assert [text for text in ("AGE-SECRET-KEY", storage.settings["BACKUP_S3_SECRET"]) if text in visible] == []
+
+
+def lose_the_working_host(swarm: Swarm, directory: Path, site: CountedSite) -> Host:
+    await_point(Terminal(swarm.manager, directory), "s3://")
+    parameters = swarm.manager.docker(
+        "exec", swarm.container("fog_rabbitmq1")[1], "rabbitmqctl", "list_global_parameters"
+    )
+    [record] = (line for line in parameters.splitlines() if line.split()[:1] == [POINTS_PARAMETER])
+    [working] = (host for host in swarm.hosts if host.name in record)
+    working.lose()
+    await_point(Terminal(swarm.manager, directory), "s3://", may_have_gaps=True)  # It may have had the task database.
+    site.await_progress()
+    return working
+
+
+def deploy(swarm: Swarm, directory: Path, key: Path, settings: Mapping[str, str]) -> CountedSite:
+    """Deploy a new stack, move its key away as `up` advises, and start the applications."""
+    place_workers(swarm)
+    directory.mkdir()
+    terminal = Terminal(swarm.manager, directory)
+    terminal.type("rmqcluster init")
+    environment.set_values(directory / ".env", {"PUBLISH": "1", **settings})
+    last_line = printed_lines.closing(terminal.type("rmqcluster up 2>&1"))[-1]
+    assert ("a lost site is not covered" in last_line) is ("BACKUP_TO" not in settings)
+    shutil.move(last_line.split()[-1], key)
+    password = environment.read(directory / ".env", {})["MQ_APP1_PASS"]
+    urls = [f"amqps://app1:{password}@{host.address}:{PROXY_PORT}/app1" for host in swarm.hosts]
+    return CountedSite(urls, directory / "tls/fog/ca.pem")
+
+
+def test_the_volumes_cover_a_mistake_until_there_is_a_destination(images: Images, tmp_path: Path) -> None:
+    directory = tmp_path / "shop"
+    with Swarm(3, images) as swarm, s3_server(tmp_path / "vault", swarm.bridge_address) as storage:
+        site = deploy(swarm, directory, tmp_path / "backup.key", {"BACKUP_EVERY_SECONDS": "10"})
+        with site.traffic():
+            use_the_volumes(swarm, directory, site)
+            send_points_to(storage, Terminal(swarm.manager, directory))
+
+
+@pytest.mark.skipif(bool(engine_suite.SUITE), reason="the hosts get pip only from the classic builder's cache")
+def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_path: Path) -> None:
+    directory, key, vault = tmp_path / "shop", tmp_path / "backup.key", tmp_path / "vault"
+    with Swarm(3, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
+        site = deploy(swarm, directory, key, storage.settings)
+        task = Terminal(swarm.manager, directory).type("rmqcluster task submit hello --payload Ada").strip()
+        with site.traffic():
+            assert_no_secret_shows(swarm.manager, storage)
+            lost = lose_the_working_host(swarm, directory, site)
+            recovered_at = time.monotonic()
+            terminal = Terminal(swarm.manager, directory)
+            undo_a_purge(terminal, site)
+            lost.start()
+            await_point(terminal, "s3://")  # The promise does not cover the letters, which have only just come back.
+            site.await_promise(recovered_at)
+            site.lose(lambda: [host.lose() for host in swarm.hosts if host.is_running()])
+    shutil.rmtree(directory)
+    directory.mkdir()
+
+    with Swarm(3, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
+        place_workers(swarm)
+        terminal = Terminal(swarm.manager, directory)
+        login = {name: value for name, value in storage.settings.items() if name != "BACKUP_TO"}
+        variables = " ".join(f"{name}={value}" for name, value in (BUILDER | images.names | login).items())
+        terminal.type(f"{variables} rmqcluster restore --from s3://vault/shop --key {key} --yes")
+
+        site.assert_restored([f"{host.address}:{PROXY_PORT}" for host in swarm.hosts], tmp_path)
+        assert "Hello, Ada" in terminal.type(f"rmqcluster task wait {task}")
+        await_point(terminal, "s3://")
+        environment.set_values(directory / ".env", {"BACKUP": "0"})
+        assert f"remove {BACKUP}" in terminal.type("rmqcluster up")
+        status = partial(terminal.type, "rmqcluster status || true")
+        wait_until(lambda: "no backup exists" in status(), PATIENCE_SECONDS, "the status no longer expects points")
+        terminal.type("rmqcluster clean --name fog")
+        assert [host.name for host in swarm.hosts if "backup" in host.docker("volume", "ls")] == []
