@@ -187,26 +187,32 @@ def _roll_out(target: SshTarget, fleet: HostFleet, options: PlanOptions, edits: 
     if edits:
         environment.set_values(target.directory / layout.ENV, edits)
     with ended_in_order():
-        change.platform.commit()
-        change.platform.moves.update_aliases()
-        # An unhealthy cluster needs its points most. But those of a member that has moved come over only in `tidy`.
-        are_backups_first = not plan.steps and not any(map(fleet.origins, fleet.wanted))
-        if are_backups_first:
-            backup_steps.apply(target, change.backups)
-        if not plan.steps:
-            with waiting_for("the members", say) as progress:
-                await_health(change.platform, progress, "the members need no change")
-        plan = rollout.follow(change.platform, plan, str(UP), "the members", yes=options.yes)
-        change.platform.tidy()
-        if not are_backups_first:
-            backup_steps.apply(target, change.backups)
-        if plan.steps:
-            with waiting_for("the members", say) as progress:
-                await_health(change.platform, progress, "the change is applied")
+        plan = _apply(target, fleet, change, plan, yes=options.yes)
     if change.backups.setup:
         say(change.backups.setup.closing_line())
     say("\n".join(["", f"{target.name} is up. See: {STATUS}", *clients.access(fleet.project).paragraphs()]))
     return rollout.report_drift(plan, options)
+
+
+def _apply(target: SshTarget, fleet: HostFleet, change: HostsChange, plan: RolloutPlan, *, yes: bool) -> RolloutPlan:
+    """Change the members and the backup service, and return the plan as it was carried out."""
+    change.platform.commit()
+    change.platform.moves.update_aliases()
+    # An unhealthy cluster needs its points most. But those of a member that has moved come over only in `tidy`.
+    are_backups_first = not plan.steps and not any(map(fleet.origins, fleet.wanted))
+    if are_backups_first:
+        backup_steps.apply(target, change.backups)
+    if not plan.steps:
+        with waiting_for("the members", say) as progress:
+            await_health(change.platform, progress, "the members need no change")
+    plan = rollout.follow(change.platform, plan, str(UP), "the members", yes=yes)
+    change.platform.tidy()
+    if not are_backups_first:
+        backup_steps.apply(target, change.backups)
+    if plan.steps:
+        with waiting_for("the members", say) as progress:
+            await_health(change.platform, progress, "the change is applied")
+    return plan
 
 
 def clean(target: SshTarget, typed_name: str | None, options: RunOptions) -> int:
