@@ -1,9 +1,6 @@
 """Finds out how the operator has to type `rmqcluster` to reach the chosen cluster, for the commands in advice."""
 
 import os
-import shlex
-import shutil
-import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,6 +8,7 @@ from typing import TYPE_CHECKING
 from rmqcluster.base.commands import Here, Shell, shell_word
 from rmqcluster.base.config.container_setup import ContainerSetup, container_setup, container_shell
 from rmqcluster.base.hosting import Hosting
+from rmqcluster.base.process.own_program import program_words
 from rmqcluster.cluster.core.hosts import COMMAND_VARIABLE, DESTINATIONS_VARIABLE, STACK_VARIABLE
 
 if TYPE_CHECKING:
@@ -45,10 +43,5 @@ def choose_shell(target: "ClusterTarget | None" = None) -> None:
 
 
 def _program() -> str:
-    """Return the shell words that start rmqcluster, whose virtual environment may not be on PATH."""
-    if shutil.which("rmqcluster"):
-        return "rmqcluster"
-    script = Path(sys.executable).with_name("rmqcluster")
-    if not os.access(script, os.X_OK):
-        return f"{shlex.quote(sys.executable)} -m rmqcluster"
-    return shlex.quote(f"./{script.relative_to(Path.cwd())}" if script.is_relative_to(Path.cwd()) else str(script))
+    """Return the shell words that start rmqcluster in the operator's present directory."""
+    return program_words(Path.cwd())

@@ -4,6 +4,7 @@ import ast
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from itertools import pairwise
@@ -64,7 +65,7 @@ def own_shell(monkeypatch):
     ],
 )
 def test_only_commands_are_changed_in_what_a_member_wrote(monkeypatch, text, printed):
-    monkeypatch.setattr(shell.shutil, "which", lambda name: f"/usr/bin/{name}")
+    monkeypatch.setattr(shutil, "which", lambda name, path=None: f"/usr/bin/{name}")
     shell.choose_shell(DemoTarget())
     assert from_member(text) == (printed or text)
 

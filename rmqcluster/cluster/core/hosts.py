@@ -11,7 +11,7 @@ _SWARM_ID = re.compile(r"[a-z0-9]{25}")
 _NAMED = re.compile(rf"(?P<name>.+):(?P<id>{_SWARM_ID.pattern})")
 _OF_DEMO = re.compile(r"demo-host[0-9]+")
 _NODE_OF_STACK = re.compile(r"rabbit@rabbitmq[0-9]")
-_NODE_OF_DEMO = re.compile(r"rmq[0-9]@localhost")
+_NODE_OF_DEMO = re.compile(r"rmq([0-9])@localhost")
 # This variable lists the members for a one-shot container, which has no disk to learn them from. It lacks the
 # prefix RMQCLUSTER_, because earlier releases refuse settings that they do not know.
 MEMBERS_VARIABLE = "STACK_MEMBERS"
@@ -48,6 +48,11 @@ def cluster_kind_of(*members: tuple[str, str | None], is_plain_container: bool =
         if _OF_DEMO.fullmatch(host_id) and _NODE_OF_DEMO.fullmatch(node):
             return ClusterKind.DEMO
     return ClusterKind.HOSTS
+
+
+def demo_number(node: str) -> str:
+    """Return the number by which the demo's commands know this member, or "" if it has no name of the demo."""
+    return match[1] if (match := _NODE_OF_DEMO.fullmatch(node)) else ""
 
 
 def is_same_host(one: str, other: str) -> bool:

@@ -271,13 +271,23 @@ def strays(picture: Picture) -> Iterator[Note]:
 
 
 def unseen(picture: Picture) -> Iterator[Note]:
-    """Report running brokers that do not see each other, as in a network partition."""
+    """Report running brokers that do not see each other, as in a network partition.
+
+    The network is blamed only if both say so. Otherwise one of the two reports is probably out of date.
+    """
     views = known_views(picture.sources)
     for node, view in sorted(views.items()):
         for other in sorted(view.members - view.running - {node}):
             if picture.is_restarted(node) or picture.is_restarted(other) or picture.limps(other):
                 continue
-            if other in views and other in views[other].running:
+            if other not in views or other not in views[other].running:
+                continue
+            if node in views[other].running:
+                yield Note(
+                    f"{name(node)} does not see {name(other)}, whose last report says that it runs",
+                    f"the next reports show whether {name(other)} has just crashed, has just returned, or is cut off",
+                )
+            else:
                 yield Note(
                     f"{name(node)} does not see {name(other)}, which runs: a network partition or a recent crash",
                     "the brokers reconnect when the network recovers",

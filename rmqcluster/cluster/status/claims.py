@@ -17,7 +17,9 @@ from rmqcluster.cluster.status.picture import Picture
 def claims_of(picture: Picture) -> Claims:
     """Return which members are known to serve clients, and which evidence the other open members lack."""
     locked = logins.locked(picture)
-    members = [member for member in picture.members if member.serves and member.takes_clients and member not in locked]
+    members = [
+        member for member in _running(picture) if member.serves and member.takes_clients and member not in locked
+    ]
     without_login = tuple(member.node for member in members if not _accepts_logins(picture, member))
     without_links = tuple(member.node for member in members if not _reaches_all_peers(picture, member))
     serving = tuple(member.node for member in members if member.node not in (*without_login, *without_links))
@@ -38,6 +40,22 @@ def claims_of(picture: Picture) -> Claims:
     )
 
 
+def _running(picture: Picture) -> list[MemberStatus]:
+    """Return the members that may be running, without one that a majority misses while it claims to see them.
+
+    That claim is the last word of a member that has just died, which stays in Redis until it expires.
+    """
+    members = (member for member in picture.members if member.serves or member.running is None)
+    return [member for member in members if len(_contradicting(picture, member.node)) < picture.needed]
+
+
+def _contradicting(picture: Picture, node: str) -> list[str]:
+    """Return the members that `node` claims to see, but whose brokers miss it."""
+    views = known_views(picture.sources)
+    seen = views[node].running if node in views else frozenset()
+    return [peer for peer in seen if peer in views and node in views[peer].members - views[peer].running]
+
+
 def _accepts_logins(picture: Picture, member: MemberStatus) -> bool:
     """Tell whether the member's last login check has succeeded, and its broker has not fallen silent since."""
     if picture.said(member.node) is not None:
@@ -48,11 +66,11 @@ def _accepts_logins(picture: Picture, member: MemberStatus) -> bool:
 
 def _reaches_all_peers(picture: Picture, member: MemberStatus) -> bool:
     """Tell whether large packets get from this member to all others that may be running, and a majority runs."""
-    if picture.is_hampered or picture.serving < picture.needed:
+    if picture.is_hampered or picture.serving < picture.needed or _contradicting(picture, member.node):
         return False
     witness = picture.said(member.node) or picture.sources.link_reports.get(member.node)
     reached = witness.reaches if witness is not None else None
-    peers = {peer.node for peer in picture.members if peer.serves or peer.running is None} - {member.node}
+    peers = {peer.node for peer in _running(picture)} - {member.node}
     view = known_views(picture.sources).get(member.node)
     # The peer's kernel answers a probe, so that does not outweigh a broker which misses the peer.
     return peers.issubset(reached or ()) and (view is None or peers <= view.running)

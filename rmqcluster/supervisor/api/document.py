@@ -6,9 +6,11 @@ The `/status` document, the status page, the metrics and the notifications are a
 from dataclasses import replace
 
 from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.cluster.core import limping
 from rmqcluster.cluster.core.model import Observation, Policy
 from rmqcluster.cluster.core.records import Past, Snapshot
+from rmqcluster.cluster.status.demo_advice import with_start_commands
 from rmqcluster.cluster.status.model import Sources, Status
 from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.supervisor.api.operator_shell import shell_of
@@ -38,28 +40,29 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
     peers = observation.disk.marker.peers if observation.disk.marker else ()
     lost_seconds = {node: max(0.0, now - since) for node, since in observation.missed_since.items()}
     workload = snapshot.workload and snapshot.workload.aged(now - snapshot.tick_at)
-    return summarise(
-        Sources(
-            policy=observation.policy,
-            store=store,
-            store_age_seconds=max(0.0, now - store.at) if store else 0.0,
-            store_address=settings.redis.address,
-            store_trouble=observation.store_trouble,
-            store_fix=observation.store_fix,
-            store_lost_seconds=None if store else max(0.0, now - observation.store_since),
-            last_contact_seconds=_last_contact(observation, now),
-            views=peer_views,
-            reports={observation.me: announcement},
-            link_reports=link_reports,
-            management=dict(peers),
-            past=snapshot.past if store else Past(lost_seconds=lost_seconds),
-            cluster_id=observation.seen_cluster_id,
-            tasks=snapshot.tasks,
-            operator_shell=shell_of(settings),
-            is_plain_container=settings.setup.is_plain,
-            workload=workload if names_clients or workload is None else workload.anonymous(),
-        )
+    sources = Sources(
+        policy=observation.policy,
+        store=store,
+        store_age_seconds=max(0.0, now - store.at) if store else 0.0,
+        store_address=settings.redis.address,
+        store_trouble=observation.store_trouble,
+        store_fix=observation.store_fix,
+        store_lost_seconds=None if store else max(0.0, now - observation.store_since),
+        last_contact_seconds=_last_contact(observation, now),
+        views=peer_views,
+        reports={observation.me: announcement},
+        link_reports=link_reports,
+        management=dict(peers),
+        past=snapshot.past if store else Past(lost_seconds=lost_seconds),
+        cluster_id=observation.seen_cluster_id,
+        tasks=snapshot.tasks,
+        operator_shell=shell_of(settings),
+        is_plain_container=settings.setup.is_plain,
+        workload=workload if names_clients or workload is None else workload.anonymous(),
     )
+    is_current = store is observation.store  # otherwise every member looks silent
+    is_demo = sources.operator_shell.hosting is Hosting.DEMO
+    return summarise(with_start_commands(sources) if is_demo and is_current else sources)
 
 
 def believed_seconds(policy: Policy) -> float:

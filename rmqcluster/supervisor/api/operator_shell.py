@@ -4,6 +4,7 @@ The status, the status page and notifications all contain such commands. How the
 cluster is a demo, a Swarm stack or on plain hosts.
 """
 
+import functools
 import os
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from rmqcluster.base.commands import Shell, shell_word
 from rmqcluster.base.config.container_setup import ContainerSetup, container_shell
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.hosting import Hosting
+from rmqcluster.base.process.own_program import path_of_new_shell, program_words
 from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE, ClusterKind, cluster_kind_of
 
 ANYWHERE = "Type these where you run rmqcluster for this cluster."
@@ -26,10 +28,16 @@ def shell_of(settings: Settings) -> Shell:
     kind = cluster_kind_of((settings.node, settings.host_id))
     if kind is not ClusterKind.DEMO:
         return Shell(hosting=Hosting.SWARM if kind is ClusterKind.SWARM else Hosting.HOSTS)
-    directory = _demo_directory(settings)
-    if directory.name == DEFAULT_DEMO_DIRECTORY:
-        return Shell(option="--demo", hosting=Hosting.DEMO)
-    return Shell(f"{DEMO_DIRECTORY_VARIABLE}={shell_word(str(directory))} ", option="--demo", hosting=Hosting.DEMO)
+    return _demo_shell(_demo_directory(settings))
+
+
+@functools.cache
+def _demo_shell(directory: Path) -> Shell:
+    """Return the shell whose commands work in a new terminal, in the place that `where_to_type` names."""
+    is_default = directory.name == DEFAULT_DEMO_DIRECTORY
+    variables = "" if is_default else f"{DEMO_DIRECTORY_VARIABLE}={shell_word(str(directory))} "
+    program = program_words(directory.parent if is_default else None, path_of_new_shell())
+    return Shell(variables, program, "--demo", hosting=Hosting.DEMO)
 
 
 def where_to_type(settings: Settings) -> str:

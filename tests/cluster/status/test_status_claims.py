@@ -64,8 +64,8 @@ def test_without_redis_a_supervisor_gets_it_from_the_link_reports(accepts_logins
     assert status(None, reports={A: said(A)}, link_reports=heard).claims.serving == serving
 
 
-def test_a_member_whose_broker_misses_a_running_peer_is_not_known_to_serve():
-    assert status(store({A: said(A, view(A, B)), B: said(B), C: said(C)})).claims.serving == (B, C)
+def test_neither_a_member_that_misses_a_running_peer_nor_that_peer_is_known_to_serve():
+    assert status(store({A: said(A, view(A, B)), B: said(B), C: said(C)})).claims.serving == (B,)
 
 
 def draw_cluster(draw):

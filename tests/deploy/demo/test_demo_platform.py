@@ -2,6 +2,7 @@
 
 # ruff: noqa: F811 - fixtures
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -288,7 +289,7 @@ def test_a_test_notification_leads_to_the_demo(rig):
         demo = setups.pinned(rig.demo, rig.owner)
         passed_on.write(demo.settings_directory(demo.node(1)), {"RMQCLUSTER_NOTIFY_URL": hook.url}, rig.owner)
         assert run(["--demo", "notify", "--test"]) == 0
-    assert f"DEMO_DIR={rig.directory} rmqcluster --demo status" in hook.posts[0]["text"]
+    assert re.search(rf"DEMO_DIR={rig.directory} \S*rmqcluster --demo status", hook.posts[0]["text"])
 
 
 def test_commands_use_a_rotations_new_cookie_once_every_member_has_it(rig):

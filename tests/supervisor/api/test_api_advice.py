@@ -10,6 +10,7 @@ import pytest
 
 import rmqcluster
 from rmqcluster.base.commands import REMOVE_LEFTOVERS, Advice, Command
+from rmqcluster.base.process.own_program import path_of_new_shell, program_words
 from rmqcluster.cluster.core.remarks import Hold, NoteKind, QueueNote
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.deploy.demo import layout
@@ -17,6 +18,7 @@ from rmqcluster.supervisor.api.answers import Request
 from rmqcluster.supervisor.api.routes import answer
 from tests.support.builders.scenes import ME, context, snapshot, store
 
+INSTALLED = program_words(None, path_of_new_shell())
 ON_SWARM = "manager1:" + "a" * 25
 HOLD = Hold("OLD DISK", Advice("keep it: ", Command("recover --from rabbit@b --accept-data-loss"), ", or wait"))
 LEFTOVERS = QueueNote("1 leftover", Advice(REMOVE_LEFTOVERS), NoteKind.OTHER_LEFTOVERS)
@@ -33,7 +35,7 @@ def advised(record, home="/var/lib/rabbitmq"):
     paths = replace(shown.settings.paths, home=Path(home))
     node = "rmq1@localhost" if home.endswith("/node1") else ME
     shown = replace(shown, settings=replace(shown.settings, node=node, host_id=said.host, paths=paths))
-    page = answer(Request("GET", "/"), shown).body
+    page = answer(Request("GET", "/"), shown).body.partition("<template>")[0]
     commands = list(map(unescape, re.findall("<code>(.*?)</code><button", page)))
     to_do = json.loads(answer(Request("GET", "/status"), shown).body)["do"]
     assert all(command in "\n".join(to_do) for command in commands)
@@ -46,8 +48,8 @@ def advised(record, home="/var/lib/rabbitmq"):
     [
         (None, "/var/lib/rabbitmq", "rmqcluster"),
         (ON_SWARM, "/var/lib/rabbitmq", "rmqcluster"),
-        ("demo-host1", "/src/.demo/node1", "rmqcluster --demo"),
-        ("demo-host1", "/my demo/node1", "DEMO_DIR='/my demo' rmqcluster --demo"),
+        ("demo-host1", "/src/.demo/node1", f"{INSTALLED} --demo"),
+        ("demo-host1", "/my demo/node1", f"DEMO_DIR='/my demo' {INSTALLED} --demo"),
     ],
 )
 def test_the_command_of_a_hold_chooses_the_members_cluster(host, home, prefix):
