@@ -13,6 +13,7 @@ from rmqcluster.cluster.status.format import utc
 from rmqcluster.cluster.store.events import to_fields
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from tests.page.page_checks import VIEWPORT, WATCHING
+from tests.page.served_member import ServedMember
 from tests.support.builders.remark_builder import older_event
 from tests.support.clusters.cluster import Cluster
 from tests.support.clusters.shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
@@ -61,6 +62,13 @@ def past(a: str, b: str, c: str) -> list[tuple[float, Event]]:
 def formed(request: pytest.FixtureRequest) -> Cluster:
     """Shared by all tests: each leaves it as it found it."""
     return shared(request, formed_with_a_past)
+
+
+@pytest.fixture
+def member() -> Iterator[ServedMember]:
+    served = ServedMember()
+    yield served
+    served.kill()
 
 
 @pytest.fixture(scope="session")

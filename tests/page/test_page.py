@@ -21,6 +21,7 @@ from tests.page.page_checks import (
     VIEWPORT,
     WATCHING,
     assert_everybody_can_use,
+    await_verdict,
     picture,
 )
 from tests.support.clusters.cluster import Cluster
@@ -37,13 +38,8 @@ def card(page: Page, cluster: Cluster, number: int) -> str:
     return page.locator(".members li", has_text=cluster.name(number)).inner_text()
 
 
-def await_verdict(page: Page, word: str) -> None:
-    page.locator("h1", has_text=word).wait_for(timeout=PATIENCE_MS)
-
-
-def advised(cluster: Cluster, verb: str, number: int) -> str:
-    """The command as it can be pasted on this machine."""
-    return f"DEMO_DIR={cluster.demo.directory} rmqcluster --demo {verb} {cluster.name(number)}"
+def assert_is_advised(command: str, cluster: Cluster, words: str) -> None:
+    assert re.fullmatch(rf"DEMO_DIR={cluster.demo.directory} \S*rmqcluster --demo {words}", command)
 
 
 def test_the_first_view_is_small_and_whole(browser: Browser, address: str, formed: Cluster) -> None:
@@ -73,10 +69,10 @@ def test_the_last_hour_can_be_seen_and_read(page: Page, formed: Cluster) -> None
     """A row for each member and one for the cluster, each with its words for who sees none of it."""
     words = [str(one.get_attribute("aria-label")) for one in page.locator(".hour").get_by_role("img").all()]
 
-    assert re.search("member away: LOST", words[1])
-    assert re.search("member away: the broker exited", words[2])
-    assert re.search("new master.*operation: rebalance.*automatic actions paused.*master .*was", words[3])
-    assert page.locator(".hour use").count() >= 7
+    assert re.search("member failed: rmq2", words[1])
+    assert re.search("member failed: rmq3 crashed", words[2])
+    assert re.search("planned stop or change: .* paused the automatic actions", words[3])
+    assert page.locator(".hour use").count() >= 3
 
 
 def test_a_killed_broker_is_shown_at_once(page: Page, formed: Cluster) -> None:
@@ -105,17 +101,18 @@ def test_a_lost_member_is_shown_until_it_returns(page: Page, formed: Cluster) ->
     expect(page.locator(".next")).to_contain_text("keeps its place", timeout=PATIENCE_MS)
     assert "lost" in card(page, formed, 2)
     row = page.get_by_role("img", name=re.compile(f"^{short_name(formed.name(2))}:"))
-    expect(row).to_have_attribute("aria-label", re.compile("until now member away"))
+    expect(row).to_have_attribute("aria-label", re.compile("until now member failed"))
     expect(page.locator(".members")).to_contain_text("replicas do not run", timeout=PATIENCE_MS)
-    expect(page.locator(".do")).to_contain_text("--demo replace", timeout=60_000 + PATIENCE_MS)  # once it lasts
+    expect(page.locator(".acts .do")).to_contain_text("--demo replace", timeout=60_000 + PATIENCE_MS)  # once it lasts
     picture(page, "lost-member")
     assert_everybody_can_use(page)
 
+    page.locator("header a").last.focus()
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
     page.wait_for_timeout(1500)  # the page has read itself again, and the focus is where it was
     assert page.evaluate("document.activeElement.nodeName") == "BUTTON"
-    assert page.evaluate("navigator.clipboard.readText()") == advised(formed, "logs", 2)
+    assert_is_advised(page.evaluate("navigator.clipboard.readText()"), formed, "start 2")
 
     formed.start(2)
     await_verdict(page, "HEALTHY")
@@ -131,7 +128,7 @@ def test_a_held_disk_names_its_command(page: Page, formed: Cluster) -> None:
 
     assert "HELD" in card(page, formed, 2)
     assert "its disk was last on demo-host2" in page.locator("header").inner_text()
-    expect(page.locator(".do code").first).to_have_text(advised(formed, "replace", 2))
+    assert_is_advised(page.locator(".do code").first.inner_text(), formed, f"replace {formed.name(2)}")
     picture(page, "held-disk")
 
 
@@ -149,15 +146,16 @@ def test_without_redis_it_says_what_this_member_knows(page: Page, formed: Cluste
     await_verdict(page, "HEALTHY")
 
 
-def test_a_member_that_is_gone_does_not_answer(browser: Browser, formed: Cluster, address: str) -> None:
-    """Its page says that what it shows is old, instead of looking healthy for ever."""
-    page = browser.new_page()
-    page.goto(f"http://{formed.address(1)}:{formed.demo.node(1).http_port}/")
-    formed.kill(1)
-    expect(page.get_by_role("alert")).to_contain_text("No answer since", timeout=5000)
-    formed.start(1)
-    expect(page.get_by_role("alert")).to_be_empty(timeout=PATIENCE_MS)
-    page.close()
+def test_after_a_thaw_nothing_contradicts_the_headline(page: Page, formed: Cluster) -> None:
+    broker = formed.broker_pid(2)
+    formed.pause_process(broker)
+    try:
+        expect(page.locator(".members")).to_contain_text("replicas do not run", timeout=PATIENCE_MS)
+    finally:
+        formed.resume_process(broker)
+    await_verdict(page, "HEALTHY")
+
+    assert not re.search("do(es)? not run|no replica runs", page.locator("main").inner_text())
 
 
 def test_text_from_outside_is_text(page: Page, formed: Cluster) -> None:

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from rmqcluster.supervisor.api.server import ApiServer
-from tests.page.page_checks import PATIENCE_MS, assert_everybody_can_use, picture
+from tests.page.page_checks import PATIENCE_MS, PHONE, assert_everybody_can_use, picture
 from tests.support.builders.scenes import NOW, TOKEN, settings, snapshot
 from tests.support.builders.shown_reports import CLIENT, NO_LINKS, hostile, quiet, troubled
 
@@ -55,11 +55,26 @@ def test_warnings_come_and_go_without_a_reload(page: Page, member: SimpleNamespa
     expect(page.locator("#warnings")).to_contain_text("not checked for link")
 
 
+def test_remedies_are_folded_until_they_are_wanted(page: Page, member: SimpleNamespace) -> None:
+    page.set_viewport_size(PHONE)
+    member.report = troubled()
+    log_in(page)
+    remedy = page.get_by_text("Start its consumers")
+    expect(remedy).to_be_hidden()
+
+    page.locator("#warnings summary").first.click()
+    member.report = replace(troubled(), warnings=troubled().warnings[::-1])
+    expect(page.locator("#warnings h3").first).to_contain_text("connections", timeout=PATIENCE_MS)
+    expect(remedy).to_be_visible()
+    expect(page.locator("#warnings details[open]")).to_have_count(1)
+
+
 def test_hostile_names_stay_text_and_are_copied_to_the_letter(page: Page, member: SimpleNamespace) -> None:
     member.report = hostile()
     log_in(page)
     page.context.grant_permissions(["clipboard-read"])
 
+    page.locator("#warnings summary").first.click()
     for button, step in zip(page.locator("#warnings button").all(), hostile().warnings[0].remedy, strict=True):
         button.click()
         assert page.evaluate("navigator.clipboard.readText()") == step.to_paste()

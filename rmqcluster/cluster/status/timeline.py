@@ -1,29 +1,25 @@
-"""The data of the status page's timeline: when members were away, and what the cluster did. Pure.
+"""The data of the status page's timeline: when members were away, and what else happened to the cluster. Pure.
 
-It is made from the history of events. Times are Unix seconds by the clock of Redis, which is good enough to show, but
-never to decide by.
+It is made from the incidents. Times are Unix seconds, which are good enough to show, but never to decide by.
 """
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
-from datetime import datetime
-from enum import StrEnum
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import StrEnum, auto
 
-from rmqcluster.cluster.core.records import Event
-from rmqcluster.cluster.status.format import shown
-from rmqcluster.cluster.status.history import lost_by
+from rmqcluster.cluster.status.incidents.incident import Incident, IncidentKind, IncidentState
+from rmqcluster.cluster.status.model import Status
 
 CLUSTER = ""  # the key of the cluster's own row; the other rows have the members' names
-PAUSE = "pause"
 
 
 class Mark(StrEnum):
     """What a span on the timeline stands for."""
 
-    AWAY = "away"
-    ELECTION = "election"  # a new master, or a new lease holder
-    OPERATION = "operation"
-    PAUSE = "pause"
+    FAILURE = auto()  # a member was away, and no command had asked for that
+    PLANNED = auto()  # a change, or a member's stop
+    UNFINISHED = auto()  # a change that has stopped half-way
+    TROUBLE = auto()  # an alarm, a loss of messages, or a failure of Redis
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,68 +29,36 @@ class Span:
     mark: Mark
     begin: float
     end: float | None
-    words: str  # its description
-    values: tuple[str, ...] = field(default=(), compare=False)  # of the event that began it
+    words: str  # the title of its incident
 
 
-def timeline(events: Iterable[Event], running: Mapping[str, bool | None], now: float) -> dict[str, list[Span]]:
-    """Return the spans of each row: that of `CLUSTER`, and those of the members.
+def timeline(incidents: Iterable[Incident], status: Status, since: float, now: float) -> dict[str, list[Span]]:
+    """Return the spans that reach into the time after `since`: those of `CLUSTER`, and those of each member.
 
-    `events` are given oldest first. `running` says whether each member's broker runs now, which outranks the history,
-    as that may lag behind.
+    The status outranks the history, which may lag behind it.
     """
-    rows: dict[str, list[Span]] = {CLUSTER: [], **{node: [] for node in running}}
-    # The spans that have not ended yet, each with its row. The key is a node name, an operation's id, or PAUSE.
-    open_spans: dict[str, tuple[str, Span]] = {}
-    for event in events:
-        if (ended := open_spans.pop(_ended_by(event), None)) is not None:
-            row, span = ended
-            rows.setdefault(row, []).append(_by_itself(replace(span, end=event.at), None, event.at))
-        if (begun := _begun_by(event)) is not None:
-            key, row, mark = begun
-            open_spans.setdefault(key, (row, Span(mark, event.at, None, shown(event.text), event.values)))
-        if event.kind in ("SetMaster", "TakeLease"):
-            description = f"{shown(event.text)} ({shown(event.actor)})"
-            rows[CLUSTER].append(Span(Mark.ELECTION, event.at, event.at, description))
-    for node in (node for node, runs in running.items() if runs is False):
-        open_spans.setdefault(node, (node, Span(Mark.AWAY, now, None, "its broker does not run")))
-    for row, span in open_spans.values():
-        rows.setdefault(row, []).append(_by_itself(span, running.get(row), now))
+    spans: list[tuple[str, Span]] = []
+    for incident in incidents:
+        if mark := _mark_of(incident):
+            spans.append((CLUSTER, Span(mark, incident.began_at, incident.ended_at, incident.title)))
+        for absence in incident.absences:
+            is_back = absence.ended_at is None and absence.node in status.claims.serving
+            end = absence.began_at if is_back else absence.ended_at
+            mark = Mark.PLANNED if absence.is_planned else Mark.FAILURE
+            spans.append((absence.node, Span(mark, absence.began_at, end, incident.title)))
+    rows: dict[str, list[Span]] = {CLUSTER: [], **{member.node: [] for member in status.members}}
+    for row, span in spans:
+        if span.end is None or span.end >= since:
+            rows.setdefault(row, []).append(span)
+    for member in status.members:
+        if member.running is False and all(span.end is not None for span in rows[member.node]):
+            mark = Mark.PLANNED if status.change else Mark.FAILURE
+            rows[member.node].append(Span(mark, now, None, "its broker does not run"))
     return rows
 
 
-def _begun_by(event: Event) -> tuple[str, str, Mark] | None:
-    """Return the key, the row and the mark of the span that this event begins, or None if it begins none."""
-    if lost := lost_by(event):
-        return lost, lost, Mark.AWAY
-    if event.kind in ("crash", "kill", "stop"):
-        return event.actor, event.actor, Mark.AWAY
-    if event.kind == "operation" and event.operation:
-        return event.operation, CLUSTER, Mark.OPERATION
-    return (PAUSE, CLUSTER, Mark.PAUSE) if event.kind == PAUSE else None
-
-
-def _ended_by(event: Event) -> str:
-    """Return the key of the span that this event ends. For other events, it is a key that no span has."""
-    if event.kind == "boot":
-        return event.actor
-    if event.kind in (PAUSE, "resume"):
-        return PAUSE
-    return event.operation if event.kind in ("done", "failed", "refused") else "nothing"
-
-
-def _by_itself(span: Span, runs: bool | None, now: float) -> Span:
-    """Return the span with its end corrected, if it has ended without an event that says so.
-
-    A pause ends when it expires. An absence shrinks to a moment if the broker `runs`, because a loss may be reported
-    after its member is back.
-    """
-    if span.mark is Mark.AWAY and runs:
-        return replace(span, end=span.begin)
-    if span.mark is Mark.PAUSE:
-        try:
-            ends_at = datetime.fromisoformat(span.values[0]).timestamp()
-        except (IndexError, ValueError):
-            return span
-        return replace(span, end=ends_at) if ends_at < now else span
-    return span
+def _mark_of(incident: Incident) -> Mark | None:
+    """Return an incident's mark in the cluster's row, or None if it has none there."""
+    if incident.kind is IncidentKind.CHANGE:
+        return Mark.UNFINISHED if incident.state is IncidentState.UNFINISHED else Mark.PLANNED
+    return None if incident.absences or incident.kind is IncidentKind.NOTICE else Mark.TROUBLE

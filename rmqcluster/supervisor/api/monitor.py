@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from threading import Thread
 
+from rmqcluster.base.commands import Here
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.incidents import text as incident_text
@@ -32,8 +33,11 @@ from rmqcluster.supervisor.api.feed import Feed
 from rmqcluster.supervisor.api.history import newest_events
 from rmqcluster.supervisor.api.http_server import HttpServer
 from rmqcluster.supervisor.api.metrics import metrics_text
+from rmqcluster.supervisor.api.operator_shell import ANYWHERE
 from rmqcluster.supervisor.api.page.document import POLICY, page_html
-from rmqcluster.supervisor.api.routes import LOG_IN, lacks_login
+from rmqcluster.supervisor.api.page.frame import HISTORY_PATH
+from rmqcluster.supervisor.api.page.incidents import HISTORY_POLICY, history_html
+from rmqcluster.supervisor.api.routes import LOG_IN, ROUTES, lacks_login
 
 # An older status is not shown, although its history is. This is longer than a reading takes even if Redis and all
 # members time out.
@@ -67,6 +71,7 @@ class MonitorApi:
             "/incidents": lambda _: as_json(
                 list(map(incident_text.as_json, self.history.incidents(names_clients=False)))
             ),
+            HISTORY_PATH: self._history_page,
             "/events": self._events,
             "/livez": self._livez,
         }
@@ -128,8 +133,18 @@ class MonitorApi:
         ttl = self._settings.policy.ttl_seconds
         now = datetime.now(UTC).timestamp()
         console = self._settings.console_url
-        text = page_html(status, self._name, self._reading.events, ttl, now, outside=False, console_url=console)
-        return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))
+        incidents = self.history.incidents(names_clients=False)
+        text = page_html(status, self._name, incidents, ttl, now, outside=False, console_url=console)
+        return Answer(200, HTML, text, (POLICY,))
+
+    def _history_page(self, request: Request) -> Answer:
+        try:
+            number = int(ROUTES[HISTORY_PATH].read(request.query).get("page", 1))
+        except ValueError as error:
+            return Answer(400, TEXT, f"{error}\n")
+        incidents = self.history.incidents(names_clients=False)
+        text = history_html(incidents, number, self._name, Here.shell, ANYWHERE, datetime.now(UTC).timestamp())
+        return Answer(200, HTML, text, (HISTORY_POLICY,))
 
     def _events(self, request: Request) -> Answer:
         return Answer(200, EVENTS, "", stream=self._feed.listen(request.headers.get("last-event-id", "")))

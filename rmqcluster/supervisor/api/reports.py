@@ -21,8 +21,9 @@ from rmqcluster.supervisor.api.answers import (
 )
 from rmqcluster.supervisor.api.document import status_of
 from rmqcluster.supervisor.api.metrics import metrics_text
-from rmqcluster.supervisor.api.operator_shell import where_to_type
-from rmqcluster.supervisor.api.page.document import POLICY, page_html
+from rmqcluster.supervisor.api.operator_shell import shell_of, where_to_type
+from rmqcluster.supervisor.api.page.document import POLICY, login_url_of, page_html
+from rmqcluster.supervisor.api.page.incidents import HISTORY_POLICY, history_html
 
 
 def status(context: Context) -> Answer:
@@ -72,18 +73,30 @@ def page(context: Context) -> Answer:
 
 
 def _page(context: Context, snapshot: Snapshot) -> Answer:
+    cluster_status = status_of(snapshot, context.now, context.settings, names_clients=context.request.has_token)
     text = page_html(
-        status_of(snapshot, context.now, context.settings, names_clients=context.request.has_token),
+        cluster_status,
         context.settings.node,
-        snapshot.events,
+        context.reach.history.incidents(names_clients=context.request.has_token),
         context.settings.policy.ttl_seconds,
         datetime.now(UTC).timestamp(),
         outside=context.request.outside,
         where=where_to_type(context.settings),
         names_clients=context.request.has_token,
         console_url=context.settings.console_url,
+        login_url=login_url_of(context.settings, cluster_status) if context.request.outside else None,
     )
-    return Answer(200, HTML, text, (("Content-Security-Policy", POLICY),))
+    return Answer(200, HTML, text, (POLICY,))
+
+
+def history_page(context: Context) -> Answer:
+    """Answer with one page of the incidents, which names clients only if the request has the token."""
+    settings = context.settings
+    incidents = context.reach.history.incidents(names_clients=context.request.has_token)
+    number = int(context.given.get("page", 1))
+    now = datetime.now(UTC).timestamp()
+    text = history_html(incidents, number, settings.node, shell_of(settings), where_to_type(settings), now)
+    return Answer(200, HTML, text, (HISTORY_POLICY,))
 
 
 def config(context: Context) -> Answer:

@@ -18,6 +18,7 @@ from rmqcluster.cluster.core.links import LINKS_PATH
 from rmqcluster.supervisor.api import health, history, reports, shapes, verbs
 from rmqcluster.supervisor.api.answers import EVENTS, HTML, PROMETHEUS, TEXT, Answer, Context, Request, as_json
 from rmqcluster.supervisor.api.openapi import document
+from rmqcluster.supervisor.api.page.frame import HISTORY_PATH
 from rmqcluster.supervisor.api.route import Parameter, Route
 
 OFF = "requests that change something are off: set RMQCLUSTER_HTTP_TOKEN on all members, or use the command line\n"
@@ -105,6 +106,16 @@ TABLE = (
     Route("/metrics", reports.metrics, "for Prometheus", PROMETHEUS, str),
     Route("/openapi.json", _description, "this table for programs", shape={}),
     Route("/", reports.page, "the status for people, as it changes", HTML, str, (503,), names_clients=True),
+    Route(
+        HISTORY_PATH,
+        reports.history_page,
+        "the incidents for people",
+        HTML,
+        str,
+        (400,),
+        parameters=(Parameter("page", "1 has the newest", most=10_000),),
+        names_clients=True,
+    ),
     _operation("/drain", verbs.drain, "take a member into maintenance", NODE),
     _operation("/revive", verbs.revive, "bring it back", NODE),
     _operation(

@@ -1,64 +1,45 @@
-"""The time line: what the history says about when somebody was away, and what the cluster did."""
+"""The timeline: what the incidents say about when a member was away, and what else happened."""
 
-from rmqcluster.cluster.core.records import Event
-from rmqcluster.cluster.status.timeline import CLUSTER, Mark, Span, timeline
-from tests.support.builders.remark_builder import older_event
+from rmqcluster.cluster.core.history_days import in_order
+from rmqcluster.cluster.status.incidents.reading import read_incidents
+from rmqcluster.cluster.status.timeline import CLUSTER, Mark, timeline
+from tests.support.builders import history_builder as past
+from tests.support.builders.history_builder import EVENING
+from tests.support.builders.status_builder import A, C, status, store, without_c
 
-A, B = "rabbit@a", "rabbit@b"
-NOW = 1_769_829_241.0  # 2026-01-31 03:14:01Z
-LOST = older_event(A, "RemoveMember", f"LOST {B}: no heartbeat", at=NOW - 100)
-
-
-def spans(row: str, *events: Event, running: bool | None = True) -> list[tuple[Mark, float, float | None]]:
-    """In seconds before now."""
-    found = timeline(events, {A: True, B: running}, NOW)[row]
-    return [(one.mark, NOW - one.begin, None if one.end is None else NOW - one.end) for one in found]
+NOW = 4000
 
 
-def test_a_member_is_away_from_its_loss_to_its_next_boot() -> None:
-    """Told by itself when its broker dies, or by the lease holder; the first one counts."""
-    crash, boot = (
-        older_event(B, "crash", "the broker exited", at=NOW - 102),
-        older_event(B, "boot", "again", at=NOW - 40),
-    )
-
-    assert spans(B, crash, LOST, boot) == [(Mark.AWAY, 102.0, 40.0)]
-    assert spans(A, crash, LOST, boot) == []
-    assert spans(B, LOST, running=False) == [(Mark.AWAY, 100.0, None)]
+def spans(row, *events, reading=None):
+    """Those of the last hour, in seconds after `EVENING`."""
+    incidents = read_incidents(in_order([*past.all_serve(), *events]), EVENING + NOW)
+    found = timeline(incidents, status(reading or store()), EVENING + NOW - 3600, EVENING + NOW)[row]
+    return [(span.mark, span.begin - EVENING, span.end and span.end - EVENING) for span in found]
 
 
-def test_who_runs_now_is_not_away() -> None:
-    """A loss may be told after the member is back; a member may be lost before anybody has told it."""
-    assert spans(B, older_event(B, "boot", "again", at=NOW - 101), LOST) == [(Mark.AWAY, 100.0, 100.0)]
-    assert spans(B, running=False) == [(Mark.AWAY, 0.0, None)]
-    assert spans(B, running=None) == []
+def test_a_member_is_away_until_it_serves_again():
+    events = [*past.power_cut(100, C), *past.power_cut(2000, C)]
+
+    assert spans(C, *events) == [(Mark.FAILURE, 2000, 2020)]
+    assert spans(A, *events) == spans(CLUSTER, *events) == []
 
 
-def test_operations_last_from_their_record_to_their_end() -> None:
-    """One that has not ended lasts until now; what belongs to no operation ends none."""
-    begins = [older_event(A, "operation", "rebalance", operation=name, at=NOW - 60) for name in ("one", "two")]
-    ends = [
-        older_event(A, "failed", "look", at=NOW - 55),
-        older_event(A, "done", "3 moved", operation="one", at=NOW - 50),
-    ]
+def test_a_restart_is_a_short_planned_stop():
+    events = [*past.restart_step(1000, A), past.command(1020, "restart", "done", 21)]
 
-    assert spans(CLUSTER, *begins, *ends) == [(Mark.OPERATION, 60.0, 50.0), (Mark.OPERATION, 60.0, None)]
+    assert spans(A, *events) == [(Mark.PLANNED, 1002, 1017)]
+    assert spans(CLUSTER, *events) == [(Mark.PLANNED, 999, 1020)]
 
 
-def test_elections_are_moments() -> None:
-    """A new master, and a new lease holder, with who told it."""
-    moved = older_event(A, "SetMaster", f"master {A} (was {B})", at=NOW - 7)
+def test_the_status_outranks_a_history_that_lags():
+    loss = past.away(3990, C, "unseen", by=A)
 
-    assert timeline([moved], {}, NOW)[CLUSTER] == [Span(Mark.ELECTION, NOW - 7, NOW - 7, f"master {A} (was {B}) ({A})")]
+    assert spans(C, loss, reading=without_c()) == [(Mark.FAILURE, 3990, None)]
+    assert spans(C, loss) == [(Mark.FAILURE, 3990, 3990)]
+    assert spans(C, reading=without_c()) == [(Mark.FAILURE, NOW, None)]
 
 
-def test_a_pause_ends_when_it_is_ended_or_by_itself() -> None:
-    """Its words say until when it was to last."""
-    past = older_event("operator", "pause", "until 2026-01-31 03:13:01Z by operator", at=NOW - 90)
-    future = older_event("operator", "pause", "until 2026-01-31 03:15:01Z by operator", at=NOW - 30)
-    resume = older_event("operator", "resume", "was paused", at=NOW - 10)
+def test_the_cluster_has_the_losses_and_the_unfinished_changes():
+    events = [past.loss_event(past.loss(1000)), past.command(2000, "restart", "interrupted", 5)]
 
-    assert spans(CLUSTER, past) == [(Mark.PAUSE, 90.0, 60.0)]
-    assert spans(CLUSTER, future) == [(Mark.PAUSE, 30.0, None)]
-    assert spans(CLUSTER, future, resume) == [(Mark.PAUSE, 30.0, 10.0)]
-    assert spans(CLUSTER, past, future) == [(Mark.PAUSE, 90.0, 60.0), (Mark.PAUSE, 30.0, None)]
+    assert spans(CLUSTER, *events) == [(Mark.TROUBLE, 1000, 1000), (Mark.UNFINISHED, 1995, 2000)]

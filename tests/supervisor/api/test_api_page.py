@@ -104,7 +104,7 @@ def test_it_is_made_once_for_all_who_look() -> None:
 
     assert made[0] is made[1]
     assert made[1] is not made[2]
-    assert "the broker exited" in made[3].body
+    assert made[3] is not made[0]
 
 
 def test_every_colour_is_defined_for_both_schemes() -> None:

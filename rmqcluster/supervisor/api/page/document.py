@@ -4,44 +4,35 @@ The page works without JavaScript, by reloading itself. Its script, `page.js`, f
 every event, and fills in the elements that are marked `data-kept` from other routes.
 """
 
-import base64
-import hashlib
 from collections.abc import Sequence
 from html import escape
-from pathlib import Path
 
-from rmqcluster.cluster.core.records import Event
-from rmqcluster.cluster.status.format import duration
-from rmqcluster.cluster.status.model import DONT, Status
+from rmqcluster.base.commands import STATUS, Advice, Command
+from rmqcluster.base.config.settings import Settings
+from rmqcluster.base.hosting import Hosting
+from rmqcluster.base.steps import steps
+from rmqcluster.cluster.status.format import advice_for, duration, in_full, name, utc
+from rmqcluster.cluster.status.incidents.incident import Incident
+from rmqcluster.cluster.status.incidents.selection import left_unfinished
+from rmqcluster.cluster.status.model import DONT, MemberStatus, Status, Verdict
+from rmqcluster.cluster.status.ratings import refuted_problems
 from rmqcluster.cluster.status.warnings import counted
 from rmqcluster.supervisor.api.operator_shell import ANYWHERE
-from rmqcluster.supervisor.api.page.members import card
-from rmqcluster.supervisor.api.page.recent_events import SHAPES, last_events, last_hour
-from rmqcluster.supervisor.api.page.words import SIGNS, loud, sentences
+from rmqcluster.supervisor.api.page.frame import STATUS_SCRIPT, framed, policy
+from rmqcluster.supervisor.api.page.incidents import history_facts, history_section
+from rmqcluster.supervisor.api.page.last_hour import SHAPES, last_hour
+from rmqcluster.supervisor.api.page.members import card, unknown_card
+from rmqcluster.supervisor.api.page.words import SIGNS, loud, sentences, where_hint
 from rmqcluster.supervisor.api.page.workload import room_section, warned_queues, warnings_section
 
-# These are read on import, because the supervisor may lose access to this directory when it gives up root.
-SCRIPT = Path(__file__).with_name("page.js").read_text("utf-8")
-STYLE = Path(__file__).with_name("page.css").read_text("utf-8")
-REFRESH_SECONDS = 5  # how often the page reloads if JavaScript is off
-
-
-def _hash(text: str) -> str:
-    """Return the hash by which a Content-Security-Policy allows this inline script or style."""
-    return "sha256-" + base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()
-
-
-# The page's Content-Security-Policy, which allows only its own script and style, and requests to its own server.
-POLICY = (
-    f"default-src 'none'; script-src '{_hash(SCRIPT)}'; style-src '{_hash(STYLE)}'; connect-src 'self'; "
-    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-)
+POLICY = policy(STATUS_SCRIPT)
+RELOAD = '<noscript><meta http-equiv="refresh" content="5"></noscript>'
 
 
 def page_html(
     status: Status,
     node: str,
-    events: Sequence[Event],
+    incidents: Sequence[Incident],
     ttl_seconds: float,
     unix_seconds: float,
     *,
@@ -49,6 +40,7 @@ def page_html(
     where: str = ANYWHERE,
     names_clients: bool = False,
     console_url: str | None = None,
+    login_url: str | None = None,
 ) -> str:
     """Return the status page as `node` sees it, with all text from outside escaped for HTML.
 
@@ -56,33 +48,81 @@ def page_html(
     says where to type the advised commands.
 
     The members' addresses are linked, unless the browser is `outside` the cluster's network and cannot reach them, or a
-    link to `console_url` replaces them. If `names_clients` is false, the caller has removed clients' accounts and
-    addresses from the status, and the page says so.
+    link to `console_url` replaces them. `login_url` is the result of `login_url_of`. If `names_clients` is false, the
+    caller has removed clients' accounts and addresses from the status and the incidents, and the page says so.
     """
-    title = ", ".join(filter(None, (status.verdict, counted(status.workload))))
-    sign = SIGNS[status.verdict]
+    unfinished = "unfinished change" if left_unfinished(incidents) else ""
+    title = ", ".join(filter(None, (status.verdict, counted(status.workload), unfinished)))
     is_linked = not outside and console_url is None
-    members = "".join(card(member, status, ttl_seconds, is_linked=is_linked) for member in status.members)
+    cards = "".join(card(member, status, ttl_seconds, is_linked=is_linked) for member in status.members)
     console = f'<p><a href="{escape(console_url)}">management console</a></p>' if console_url else ""
-    event_items = last_events(events, status.operator_shell)
-    return (
-        '<!doctype html><html lang="en"><head><meta charset="utf-8">'
-        '<meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark">'
-        f'<noscript><meta http-equiv="refresh" content="{REFRESH_SECONDS}"></noscript>'
-        f"<title>{sign} {title} - rmqcluster</title><style>{STYLE}</style></head><body>{SHAPES}"
-        '<p id="silent" role="alert"></p><p id="said" role="status"></p><main>'
-        f'<header class="{status.verdict}"><i aria-hidden="true">{sign}</i><div><h1>{_headline(status)}</h1>'
-        f"<ul>{_facts(status)}</ul></div></header>{_acts(status, where)}"
-        f'<section aria-labelledby="m"><h2 id="m">Members</h2><ul class="members">{members}</ul>{console}</section>'
+    facts = _facts(status) + history_facts(incidents, unix_seconds)
+    pages = {member.node: _page_url(member, is_linked, login_url) for member in status.members if member.node != node}
+    refuted = " ".join(refuted_problems(status))
+    body = (
+        f'{SHAPES}<p id="silent" role="alert"></p><main><div id="now">'
+        f"{_header(status.verdict, _headline(status), facts)}{_acts(status, where)}{_members(cards, console)}</div>"
         f"{warnings_section(status, where, names_clients=names_clients)}"
-        '<div class="pair" id="work" data-kept></div>'
-        f"{room_section(status)}{last_hour(events, status.members, unix_seconds)}"
-        '<div class="pair"><section aria-labelledby="q"><h2 id="q">Queues with a problem</h2>'
-        f'<div id="queues" data-kept><a href="/queues">as JSON</a></div>{warned_queues(status.workload)}</section>'
-        f'<section aria-labelledby="w"><h2 id="w">What happened</h2><ul class="events">{event_items}</ul>'
-        f'<a href="/history">all that is remembered</a></section></div><footer>{_identity(status, node)}</footer>'
-        f"</main><script>{SCRIPT}</script></body></html>\n"
+        f'<div class="pair">{_backup(status)}<section aria-labelledby="q"><h2 id="q">Queues with a problem</h2>'
+        f'<div id="queues" data-kept="{refuted}"><a href="/queues">as JSON</a></div>'
+        f'{warned_queues(status.workload)}</section></div><div class="pair" id="work" data-kept></div>'
+        f"{history_section(incidents, status.operator_shell, where, unix_seconds)}"
+        f"{last_hour(incidents, status, unix_seconds)}"
+        f"{room_section(status)}<footer>{_identity(status, node)}</footer></main>"
+        f'<template><div id="now">{_unknown(status, node, pages, where)}</div></template>'
     )
+    return framed(f"{SIGNS[status.verdict]} {title}", body, STATUS_SCRIPT, RELOAD)
+
+
+def login_url_of(settings: Settings, status: Status) -> str | None:
+    """Return the address of each member's login port, with `{}` for its host. Only plain hosts are known to have it."""
+    if status.operator_shell.hosting is not Hosting.HOSTS or not settings.http_login_port:
+        return None
+    return f"{'https' if settings.tls.is_on else 'http'}://{{}}:{settings.http_login_port}/"
+
+
+def _page_url(member: MemberStatus, is_linked: bool, login_url: str | None) -> str | None:
+    """Return where the browser finds this member's page, or None if that is unknown."""
+    if login_url:
+        return login_url.format(member.node.partition("@")[2])
+    return f"http://{member.http}/" if is_linked and member.http else None
+
+
+def _unknown(status: Status, node: str, pages: dict[str, str | None], where: str) -> str:
+    """Return what `page.js` shows in place of the verdict, the advice and the cards while it gets no status."""
+    headline = loud(f"UNKNOWN  {name(node)}, which serves this page, gives no status.")
+    facts = "<li>The other members may be serving. The sections below the members are out of date.</li>"
+    links = ", ".join(f'<a href="{escape(url)}">{escape(other)}</a>' for other, url in pages.items() if url)
+    commands = steps(
+        Advice(f"{'or ' if links else ''}ask the whole cluster: ", STATUS),
+        "" if links else Advice("or find the other members' pages: ", Command("ui")),
+    )
+    to_do = f"<p>open another member's page: {links}</p>" if links else ""
+    to_do += sentences([advice_for(status.operator_shell, commands)], can_be_copied=True)
+    acts = _act("NEXT", "next", "<p>this page keeps asking</p>", where) + _act("DO", "do", to_do, where)
+    cards = "".join(map(unknown_card, status.members))
+    return f'{_header(Verdict.UNKNOWN, headline, facts)}<dl class="acts">{acts}</dl>{_members(cards)}'
+
+
+def _header(verdict: Verdict, headline: str, facts: str) -> str:
+    sign = f'<i aria-hidden="true">{SIGNS[verdict]}</i>'
+    return f'<header class="{verdict}">{sign}<div><h1>{headline}</h1><ul>{facts}</ul></div></header>'
+
+
+def _members(cards: str, console: str = "") -> str:
+    return f'<section aria-labelledby="m"><h2 id="m">Members</h2><ul class="members">{cards}</ul>{console}</section>'
+
+
+def _backup(status: Status) -> str:
+    """Return the section on the newest restore point or backup, in the words of `status`."""
+    backups = status.backups
+    content = '<p class="unknown">unknown: no member reports on them at present</p>'
+    if backups is not None:
+        content = f"<p>{escape(in_full(backups.text))}</p>"
+    if backups is not None and (point := backups.last_point):
+        command = escape(Command("backup list").written_for(status.operator_shell))
+        content += f'<p class="where">It is from {utc(point.at)}. To see all: <code>{command}</code></p>'
+    return f'<section id="backup" aria-labelledby="b"><h2 id="b">Backups</h2>{content}</section>'
 
 
 def _headline(status: Status) -> str:
@@ -97,8 +137,9 @@ def _headline(status: Status) -> str:
 
 
 def _facts(status: Status) -> str:
-    """Return the reasons for the verdict, and the notes, as list items."""
-    return "".join(f"<li>{loud(fact)}</li>" for fact in (*status.reasons, *status.notes))
+    """Return the reasons for the verdict, and the notes, as list items. The note on backups has its own section."""
+    notes = [note for note in status.notes if status.backups is None or note != in_full(status.backups.text)]
+    return "".join(f"<li>{loud(fact)}</li>" for fact in (*status.reasons, *notes))
 
 
 def _acts(status: Status, where: str) -> str:
@@ -116,8 +157,7 @@ def _acts(status: Status, where: str) -> str:
 
 def _act(title: str, css_class: str, content: str, where: str) -> str:
     """Return one of those boxes. If it has a command to copy, it also says where to type it."""
-    hint = f'<p class="where">{escape(where)}</p>' if "<button" in content else ""
-    return f'<div class="{css_class}"><dt>{escape(title)}</dt><dd>{content}{hint}</dd></div>'
+    return f'<div class="{css_class}"><dt>{escape(title)}</dt><dd>{content}{where_hint(content, where)}</dd></div>'
 
 
 def _identity(status: Status, node: str) -> str:

@@ -2,23 +2,21 @@
 
 from html import escape
 
-from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.status.format import duration, name, shown
-from rmqcluster.cluster.status.model import MemberStatus, Status
+from rmqcluster.cluster.status.model import MemberStatus, Status, Verdict
 from rmqcluster.cluster.status.progress_text import progress_words
+from rmqcluster.cluster.status.ratings import rating, state_words
 from rmqcluster.supervisor.api.page.words import SIGNS
 
 
 def card(member: MemberStatus, status: Status, ttl_seconds: float, *, is_linked: bool) -> str:
     """Return a member's card as an HTML list item. A fact that is unknown is marked as such, or left out.
 
-    `is_linked` says whether to link to the member's addresses. `page.js` fills in the two empty spans, with the number
-    of queues that the member leads and with its uptime.
+    `is_linked` says whether to link to the member's addresses.
     """
-    level = _level(member, status)
-    state = member.state or _running_in_words(member.running)
-    state_and_version = ("HELD" if member.held else state, f"RabbitMQ {member.version}" if member.version else "")
+    level = rating(member, status)
+    state_and_version = (state_words(member, status), f"RabbitMQ {member.version}" if member.version else "")
     alarms = [alarm.partition(" ")[0] for alarm in status.alarms if alarm.endswith(f" {member.node}")]
     lines = [
         f"<b>{escape(name(member.node))}</b>{' <em>master</em>' if member.role == 'master' else ''}",
@@ -27,33 +25,29 @@ def card(member: MemberStatus, status: Status, ttl_seconds: float, *, is_linked:
         *(escape(check.finding) for check in member.logins or () if check.has_failed),
         *(_progress(work) for work in status.progress if work.node == member.node),
         _heartbeat(member, status, ttl_seconds),
-        f'<span data-kept="{level}" data-node="{escape(member.node)}"></span>',
-        f'<span data-kept="{level}" data-uptime="{escape(member.node)}"></span>',
+        *_statistics(member, level),
         _places(member, is_linked),
     ]
+    return _card(level, lines)
+
+
+def unknown_card(member: MemberStatus) -> str:
+    """Return the card that replaces a member's while the page gets no answer."""
+    return _card(Verdict.UNKNOWN, [f"<b>{escape(name(member.node))}</b>", "unknown"])
+
+
+def _card(level: Verdict, lines: list[str]) -> str:
     text = "".join(f"<div>{line}</div>" for line in lines if line)
     return f'<li class="{level}"><i aria-hidden="true">{SIGNS[level]}</i>{text}</li>'
 
 
-def _running_in_words(is_running: bool | None) -> str:
-    if is_running is None:
-        return "unknown"
-    return "runs" if is_running else "does not run"
-
-
-def _level(member: MemberStatus, status: Status) -> str:
-    """Rate a member as healthy, degraded, unavailable or unknown, which chooses its card's colour and symbol."""
-    if member.held or member.running is False:
-        return "unavailable"
-    if member.running is None:
-        return "unknown"
-    if keeps_clients_out(member.logins) or member.limps:
-        return "degraded"
-    is_heartbeat_fine = member.heartbeat_age_seconds is not None or not status.redis_reachable
-    is_member = member.mutual is not False and member.registered is not False
-    if not (is_heartbeat_fine and is_member and member.takes_clients):
-        return "degraded"
-    return "healthy" if member.node in status.claims.serving else "unknown"
+def _statistics(member: MemberStatus, level: Verdict) -> list[str]:
+    """Return the spans that `page.js` fills from the broker's statistics. Those lag, so the rating chooses them."""
+    figures = {Verdict.UNAVAILABLE: ["away"], Verdict.UNKNOWN: []}.get(level, ["leaders", "uptime"])
+    return [
+        f'<span data-kept="{figure} {escape(member.node)}" data-{figure}="{escape(member.node)}"></span>'
+        for figure in figures
+    ]
 
 
 def _heartbeat(member: MemberStatus, status: Status, ttl_seconds: float) -> str:
@@ -62,16 +56,16 @@ def _heartbeat(member: MemberStatus, status: Status, ttl_seconds: float) -> str:
     if age is None:
         return "no heartbeat" if status.redis_reachable else "heartbeat unknown: Redis does not answer"
     percent_remaining = max(0.0, 100 * (1 - age / ttl_seconds))
-    return f"heartbeat {duration(age)} ago{_bar(percent_remaining)}"
+    return f"heartbeat {duration(age)} ago{_bar('beat', percent_remaining)}"
 
 
 def _progress(work: WorkProgress) -> str:
     """Return how far a copy or a boot has come, with a bar if its size is known."""
-    return escape(progress_words(work)) + ("" if work.ratio is None else _bar(100 * work.ratio))
+    return escape(progress_words(work)) + ("" if work.ratio is None else _bar("progress", 100 * work.ratio))
 
 
-def _bar(percent: float) -> str:
-    return f'<svg class="beat" aria-hidden="true"><rect width="{percent:.0f}%" height="100%"/></svg>'
+def _bar(css_class: str, percent: float) -> str:
+    return f'<svg class="{css_class}" aria-hidden="true"><rect width="{percent:.0f}%" height="100%"/></svg>'
 
 
 def _places(member: MemberStatus, is_linked: bool) -> str:

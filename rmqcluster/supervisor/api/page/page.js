@@ -1,60 +1,97 @@
 // This script keeps the status page up to date. A hidden tab requests nothing, because a browser allows only a few
-// connections to a host.
+// connections to a host, and may freeze the tab at any time. So its title has no verdict.
 //
-// The whole page is fetched again, but only what differs is changed, so that focus, selection and transitions survive.
+// The whole page is fetched again, but only what differs is changed, so that focus, folds and selection survive.
 // The script itself fills the elements that have `data-kept`. They keep their content until that attribute changes.
 // These comments are sent with every page, so they are brief.
 
-// The banner appears when the member does not answer. Screen readers read out what is put into `announcer`.
+const POLL_MS = 1000, TIMEOUT_MS = 8000;
+const SILENCE_MS = 5000, FAILURE_MS = 1500; // how long a status is shown without a new one, or after a failed request
 const main = document.querySelector("main"), silenceBanner = document.getElementById("silent");
-const announcer = document.getElementById("said"), queues = document.getElementById("queues");
-let lastAnswerTime = Date.now(), lastRequestNumber = 0, pageTimer = 0, queuesTimer = 0, eventStream;
+const queues = document.getElementById("queues");
+let lastTitle = document.title, announcedTitle = lastTitle, unknownView = document.querySelector("template");
+let lastAnswerTime = Date.now(), failure = "";
+let isLooking = false, isCounting = false, lookAgainTime = 0, pageTimer = 0, queuesTimer = 0, eventStream;
 
-// Change the DOM node `current` so that it equals `wanted`.
+const keyOf = (node) => node.dataset?.key || node.id;
+
+// Change the DOM node `current` so that it equals `wanted`. Children are paired by their key, or else in order.
 function become(current, wanted) {
   if (current.nodeName !== wanted.nodeName) return current.replaceWith(wanted);
   if (current.nodeType === 3) return current.data === wanted.data || (current.data = wanted.data);
   if (current.dataset.kept !== wanted.dataset.kept) current.textContent = ""; // Its content is outdated.
+  if (current.open) wanted.open = true;
   for (const { name } of [...current.attributes]) if (!wanted.hasAttribute(name)) current.removeAttribute(name);
   for (const { name, value } of wanted.attributes) {
     if (current.getAttribute(name) !== value) current.setAttribute(name, value);
   }
   if ("kept" in wanted.dataset) return;
-  const currentChildren = [...current.childNodes], wantedChildren = [...wanted.childNodes];
-  wantedChildren.forEach((child, index) => {
-    if (currentChildren[index]) become(currentChildren[index], child);
-    else current.append(child);
+  const wantedChildren = [...wanted.childNodes], wantedKeys = wantedChildren.map(keyOf);
+  for (const child of [...current.children]) if (keyOf(child) && !wantedKeys.includes(keyOf(child))) child.remove();
+  const unpaired = [...current.childNodes];
+  wantedChildren.forEach((child, position) => {
+    const index = unpaired.findIndex((other) => (keyOf(other) || "") === (keyOf(child) || ""));
+    const node = index < 0 ? child : unpaired.splice(index, 1)[0];
+    if (current.childNodes[position] !== node) current.insertBefore(node, current.childNodes[position] || null);
+    if (node !== child) become(node, child);
   });
-  currentChildren.slice(wantedChildren.length).forEach((child) => child.remove());
+  unpaired.forEach((child) => child.remove());
+}
+
+// Set the title and the banner, and replace a status that is too old with "unknown".
+function judgeAge() {
+  const isStale = Math.abs(Date.now() - lastAnswerTime) > (failure ? FAILURE_MS : SILENCE_MS);
+  const since = new Date(lastAnswerTime).toISOString().slice(0, 19).replace("T", " ") + "Z";
+  const banner = isStale ? `No status since ${since}: ${failure || "waiting for an answer"}` : "";
+  const title = isStale ? "? unknown - rmqcluster" : lastTitle;
+  document.title = document.hidden ? "rmqcluster" : title;
+  if (document.hidden) return;
+  if (isStale) become(document.getElementById("now"), unknownView.content.firstChild.cloneNode(true));
+  main.classList.toggle("stale", isStale);
+  if (silenceBanner.textContent !== banner) silenceBanner.textContent = banner;
+  if (title !== announcedTitle) announcer.textContent = main.querySelector("h1").textContent;
+  announcedTitle = title;
 }
 
 function lookIn(milliseconds) {
   clearTimeout(pageTimer);
+  lookAgainTime = performance.now() + milliseconds;
   pageTimer = setTimeout(look, milliseconds);
 }
 
-// Fetch the page and show it, unless a later request has begun. This repeats every second.
+// Fetch the page and show it. This repeats every second, with one request at a time, however late its answer is.
 async function look() {
-  lookIn(1000);
-  if (document.hidden) return;
-  const requestNumber = ++lastRequestNumber;
+  if (document.hidden || isLooking) return;
+  isLooking = true;
+  lookIn(POLL_MS);
+  const requestTime = Date.now();
   try {
-    const response = await fetch("/", { signal: AbortSignal.timeout(2000) });
-    const text = await response.text(), fetchedPage = new DOMParser().parseFromString(text, "text/html");
-    const fetchedMain = fetchedPage.querySelector("main");
-    lastAnswerTime = Date.now();
-    silenceBanner.textContent = fetchedMain ? "" : text;
-    if (!fetchedMain || requestNumber !== lastRequestNumber) return;
-    const hasNewVerdict = fetchedPage.title !== document.title;
-    become(main, fetchedMain);
-    document.title = fetchedPage.title;
-    if (hasNewVerdict) announcer.textContent = main.querySelector("h1").textContent;
+    const response = await fetch("/", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const text = await response.text(), page = new DOMParser().parseFromString(text, "text/html");
+    const isText = response.headers.get("Content-Type")?.startsWith("text/plain");
+    if (!response.ok || !page.querySelector("#silent")) failure = isText ? text : `HTTP status ${response.status}`;
+    else if (Date.now() - requestTime <= TIMEOUT_MS) show(page); // Otherwise this computer has slept in between.
   } catch {
-    const since = new Date(lastAnswerTime).toISOString().slice(11, 19) + "Z";
-    if (Date.now() - lastAnswerTime > 1500) {
-      silenceBanner.textContent = `No answer since ${since}: what you see is from then. Open another member's page.`;
-    }
+    failure = "no answer";
   }
+  isLooking = false;
+  judgeAge();
+  lookIn(lookAgainTime - performance.now());
+}
+
+function show(page) {
+  const differs = (tag) => page.querySelector(tag).textContent !== document.querySelector(tag).textContent;
+  if (["script", "style"].some(differs)) return location.reload(); // The member runs another release now.
+  const ratings = () => [...main.querySelectorAll("header, .members li")].map((part) => part.className).join();
+  const ratingsBefore = ratings();
+  become(main, page.querySelector("main"));
+  lastTitle = page.title;
+  unknownView = page.querySelector("template");
+  lastAnswerTime = Date.now();
+  failure = "";
+  if (ratings() === ratingsBefore) return;
+  countIn(0);
+  showUptimes();
 }
 
 // Create an element with this tag and text.
@@ -64,8 +101,12 @@ function line(tag, text) {
   return element;
 }
 
+const counted = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
+
 async function read(path) {
-  const response = await fetch(path, { signal: AbortSignal.timeout(5000) });
+  const response = await fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
+    throw new Error("unknown: no answer");
+  });
   if (!response.ok) throw new Error(await response.text());
   return response.json();
 }
@@ -113,9 +154,9 @@ async function showUptimes() {
   }
 }
 
-async function repeat(show) {
-  if (!document.hidden) await show();
-  setTimeout(repeat, 4000 + 2000 * Math.random(), show);
+async function repeat(refresh) {
+  if (!document.hidden) await refresh();
+  setTimeout(repeat, 4000 + 2000 * Math.random(), refresh);
 }
 
 function countIn(milliseconds) {
@@ -123,40 +164,50 @@ function countIn(milliseconds) {
   queuesTimer = setTimeout(count, milliseconds);
 }
 
-// Show the queues grouped by problem, and on each member's card its leaders or stopped replicas.
+// Show the queues grouped by problem, without the problems that the status rules out.
+function showQueues(report) {
+  const refuted = queues.dataset.kept.split(" "), troubledQueues = new Set(), namesByProblem = new Map();
+  const lists = Object.entries(report).filter(([, list]) => Array.isArray(list) && list.length);
+  for (const queue of lists.flatMap(([kind, list]) => refuted.includes(kind) ? [] : list)) {
+    const name = queue.vhost + " " + queue.name;
+    troubledQueues.add(name);
+    namesByProblem.set(queue.problem, [...(namesByProblem.get(queue.problem) || []), name]);
+  }
+  const list = document.createElement("ul");
+  for (const [problem, names] of namesByProblem) {
+    const row = line("li", ": " + problem), more = names.length > 3 ? ` and ${names.length - 3} more` : "";
+    row.prepend(line("b", names.slice(0, 3).join(", ") + more));
+    list.append(row);
+  }
+  const total = counted(report.queues, "queue");
+  const summary = `${troubledQueues.size || "none"} of ${total}, counted by this member's broker`;
+  const gap = report.statistics_hang ? ". Its statistics do not answer, so consumers are not checked" : "";
+  queues.replaceChildren(list, line("p", summary + gap));
+  if (lists.length || main.querySelector("[data-away]")) countIn(5000);
+}
+
+// Show the queues, and on each member's card its leaders or stopped replicas.
 async function count() {
-  countIn(20000);
-  if (document.hidden) return;
+  countIn(isCounting ? 500 : 20000);
+  if (document.hidden || isCounting) return;
+  isCounting = true;
   let members = {};
   try {
-    const report = await read("/queues"), troubledQueues = new Set(), namesByProblem = new Map();
-    const list = document.createElement("ul");
+    const report = await read("/queues");
     members = report.members;
-    for (const queue of Object.values(report).filter(Array.isArray).flat()) {
-      const name = queue.vhost + " " + queue.name;
-      troubledQueues.add(name);
-      namesByProblem.set(queue.problem, [...(namesByProblem.get(queue.problem) || []), name]);
-    }
-    for (const [problem, names] of namesByProblem) {
-      const row = line("li", ": " + problem), more = names.length > 3 ? ` and ${names.length - 3} more` : "";
-      row.prepend(line("b", names.slice(0, 3).join(", ") + more));
-      list.append(row);
-    }
-    const summary = `${troubledQueues.size || "none"} of ${report.queues} queues, counted by this member's broker`;
-    const gap = report.statistics_hang ? ". Its statistics do not answer, so consumers are not checked" : "";
-    queues.replaceChildren(list, line("p", summary + gap));
-    if (troubledQueues.size) countIn(5000);
+    showQueues(report);
   } catch (error) {
     queues.replaceChildren(line("p", error.message));
     countIn(2000 + 2000 * Math.random());
   }
-  for (const label of main.querySelectorAll("[data-node]")) {
-    const member = members[label.dataset.node];
-    label.textContent = !member
-      ? ""
-      : member.replicas_away
-      ? `${member.replicas_away} replicas do not run`
-      : `leads ${member.leaders} queues`;
+  isCounting = false;
+  for (const label of main.querySelectorAll("[data-leaders]")) {
+    const member = members[label.dataset.leaders];
+    label.textContent = member ? "leads " + counted(member.leaders, "queue") : "";
+  }
+  for (const label of main.querySelectorAll("[data-away]")) {
+    const away = members[label.dataset.away]?.replicas_away;
+    label.textContent = away ? `${counted(away, "replica")} ${away === 1 ? "does" : "do"} not run` : "";
   }
 }
 
@@ -171,17 +222,14 @@ function follow() {
   eventStream.addEventListener("status", () => countIn(1000 + 1000 * Math.random()));
 }
 
-document.addEventListener("click", ({ target }) => {
-  if (target.nodeName !== "BUTTON") return;
-  getSelection().selectAllChildren(target.previousElementSibling);
-  document.execCommand("copy"); // The newer navigator.clipboard would need HTTPS.
-  announcer.textContent = target.textContent = "copied";
-});
 document.addEventListener("visibilitychange", () => {
+  judgeAge();
   follow();
   look();
 });
-lookIn(1000);
+setInterval(judgeAge, 500);
+judgeAge();
+lookIn(POLL_MS);
 follow();
 count();
 [showWork, showUptimes].forEach(repeat);

@@ -27,6 +27,11 @@ def sentences(texts: Sequence[str], *, can_be_copied: bool = False) -> str:
     return "".join(f"<p>{item}</p>" for item in items) or "<p>nothing</p>"
 
 
+def where_hint(content: str, where: str) -> str:
+    """Return the sentence `where`, which says where to type commands, if this markup has one to copy."""
+    return f'<p class="where">{escape(where)}</p>' if "<button" in content else ""
+
+
 def _line(line: StepLine, can_be_copied: bool) -> str:
     if line.kind is LineKind.PROSE:
         return escape(line.text)

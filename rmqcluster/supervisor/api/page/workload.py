@@ -1,8 +1,5 @@
 """Renders two sections of the status page: the warnings, and each member's *room*, meaning free disk and memory.
 
-Both sections are rendered even if they are empty. `page.js` updates the page by comparing elements by position, so a
-section that came or went would make it clear the ones that follow.
-
 Small SVG line charts show a queue's backlog, and a member's room. The vertical axis always starts at zero. A chart is
 stretched to any width, which would distort text, so its labels are HTML outside the SVG. `Points` are pairs of a Unix
 time and a value, oldest first.
@@ -23,6 +20,7 @@ from rmqcluster.cluster.core.workload.report import (
 from rmqcluster.cluster.status.format import NAME_CHARACTERS, clock, duration, name, shown
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.cluster.status.warnings import blamed_queues, gap_line, gaps, omitted_line, since_words
+from rmqcluster.supervisor.api.page.words import where_hint
 
 HEADROOM = 1.15  # the top of a chart, as a multiple of its highest value or limit
 SECONDS_MIN = 120.0  # the shortest time between the left edge and the newest value
@@ -38,12 +36,12 @@ def warnings_section(status: Status, where: str, *, names_clients: bool) -> str:
     report = status.workload
     shell = status.operator_shell
     warnings = report.warnings if report else ()
-    parts = [_warning(warning, shell) for warning in warnings]
-    hints = [escape(where)] if any(step.command for warning in warnings for step in warning.remedy) else []
+    parts = [_warning(warning, shell, where) for warning in warnings]
     if warnings and not names_clients:
-        command = escape(STATUS.written_for(shell))
-        hints.append(f"Without a login, accounts and addresses are left out. To see them: <code>{command}</code>")
-    parts += [f'<p class="where">{hint}</p>' for hint in hints]
+        command = f"<code>{escape(STATUS.written_for(shell))}</code>"
+        parts.append(
+            f'<p class="where">Without a login, accounts and addresses are left out. To see them: {command}</p>'
+        )
     if report and report.omitted:
         parts.append(f"<p>{omitted_line(report)}</p>")
     parts += [f'<p class="unknown"><i aria-hidden="true">?</i> {escape(gap_line(gap))}</p>' for gap in gaps(report)]
@@ -51,16 +49,20 @@ def warnings_section(status: Status, where: str, *, names_clients: bool) -> str:
     return f'<section id="warnings" aria-labelledby="a"><h2 id="a">Warnings</h2>{content}</section>'
 
 
-def _warning(warning: WorkloadWarning, shell: Shell) -> str:
-    """Return one warning with its culprit, its remedy and, if it has one, the chart of a queue's backlog."""
+def _warning(warning: WorkloadWarning, shell: Shell, where: str) -> str:
+    """Return one warning with its culprit, its folded remedy and, if it has one, the chart of a queue's backlog."""
     culprit = f"<p><b>{escape(warning.culprit)}</b></p>" if warning.culprit else ""
     steps = "".join(_step(step, shell) for step in warning.remedy)
+    key = escape(shown(f"{warning.kind} {warning.id}"))
+    hint = where_hint(steps, where) if any(step.command for step in warning.remedy) else ""
+    remedy = f'<details data-key="remedy {key}"><summary>What to do</summary><ul>{steps}</ul>{hint}</details>'
     chart = ""
     if warning.backlog and (queues := blamed_queues(warning)):
         chart = backlog_chart(shown(f"{queues[0].vhost} {queues[0].name}", NAME_CHARACTERS), warning.backlog)
     return (
-        f'<article><div><h3><i aria-hidden="true">!</i> {warning.kind} <small>{since_words(warning)}</small></h3>'
-        f"<p>{escape(warning.text)}</p>{culprit}<ul>{steps}</ul></div>{chart}</article>"
+        f'<article data-key="{key}"><div><h3><i aria-hidden="true">!</i> {warning.kind} '
+        f"<small>{since_words(warning)}</small></h3>"
+        f"<p>{escape(warning.text)}</p>{culprit}{remedy if steps else ''}</div>{chart}</article>"
     )
 
 
