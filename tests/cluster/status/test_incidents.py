@@ -128,6 +128,11 @@ def test_the_survivor_alone_tells_of_a_lost_majority():
     assert "No majority was left for 1m47s" in ended.clients
 
 
+def test_a_boot_ends_a_crash_that_an_earlier_release_has_recorded():
+    [incident] = read_incidents([event(100, C, "crash"), event(110, C, "boot")], EVENING + 200)
+    assert incident.ending == "The supervisor of c restarted its broker."
+
+
 def test_the_smaller_side_of_a_partition_is_not_believed():
     [incident] = read(away(100, A, "minority", B, C), away(101, A, "unseen", by=B), serves(160, A))
     assert (incident.title, incident.ending) == (

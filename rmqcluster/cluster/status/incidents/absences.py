@@ -137,6 +137,7 @@ class _Tracer:
     def _end(self, node: str, event: Event) -> None:
         if absence := self._open(node):
             absence.ended_at = event.at
+            absence.was_booted |= event.kind == "boot"
             absence.events.append(event)
 
     def _left(self, node: str, event: Event) -> None:
