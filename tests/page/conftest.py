@@ -42,14 +42,14 @@ def formed_with_a_past() -> Cluster:
 
 def past(a: str, b: str, c: str) -> list[tuple[float, Event]]:
     """Minutes ago, oldest first: a crash, a pause, a lost member and its return."""
-    pause = f"until {utc(time.time() - 60 * 22)} by operator on manager1: new switch"
+    pause = f"until {utc(time.time() - 60 * 22)} by operator ann@manager1 pid 7: new switch"
     return [
         (50, older_event(a, "TakeLease", "the monitor lease is mine", epoch=2)),
         (47, older_event(c, "crash", "the broker exited: killed by SIGKILL")),
         (46, older_event(c, "boot", "its broker has exited: it boots again with its data")),
         (45, older_event(f"monitor {a}", "operation", "rebalance", operation="one")),
         (44, older_event(a, "done", "4 queue leaders were moved", operation="one")),
-        (33, older_event("operator on manager1", "pause", pause)),
+        (33, older_event("operator ann@manager1 pid 7", "pause", pause)),
         (15, older_event(a, "RemoveMember", f"LOST {b}: no heartbeat, and the brokers do not see it")),
         (14.9, older_event(a, "SetMaster", f"master {a} (was {b})", epoch=2)),
         (9, older_event(b, "boot", "it boots with its data")),

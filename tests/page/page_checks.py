@@ -32,7 +32,7 @@ def await_verdict(page: Page, word: str) -> None:
 def await_refreshes(page: Page, count: int) -> None:
     """Wait until the page has begun to fetch itself this many more times."""
     for _ in range(count):
-        page.wait_for_event("request", lambda request: request.url.endswith("/"), timeout=PATIENCE_MS)
+        page.wait_for_event("request", lambda request: request.url.endswith("?refresh"), timeout=PATIENCE_MS)
 
 
 def signs(page: Page) -> list[str]:

@@ -31,8 +31,9 @@ def address(member: ServedMember) -> str:
     return member.address
 
 
-def assert_nothing_is_claimed(page: Page) -> None:
-    await_verdict(page, "UNKNOWN")
+def assert_nothing_is_claimed(page: Page, cause: str = "no answer") -> None:
+    expect(page.get_by_role("alert")).to_contain_text(cause, timeout=PATIENCE_MS)
+    assert page.locator("h1").inner_text().startswith("UNKNOWN")
     assert page.title() == "? unknown - rmqcluster"
     assert signs(page) == ["?", "?", "?"]
     assert "heartbeat" not in page.locator(".members").inner_text()
@@ -47,8 +48,7 @@ def test_the_page_of_a_dead_member_claims_nothing_until_that_is_back(page: Page,
     assert_everybody_can_use(page)
 
     member.start()
-    expect(page.get_by_role("alert")).to_contain_text("starting", timeout=PATIENCE_MS)
-    assert_nothing_is_claimed(page)
+    assert_nothing_is_claimed(page, "starting")
 
     member.finish_starting()
     await_verdict(page, "HEALTHY")

@@ -23,6 +23,7 @@ from rmqcluster.supervisor.api.document import status_of
 from rmqcluster.supervisor.api.metrics import metrics_text
 from rmqcluster.supervisor.api.operator_shell import shell_of, where_to_type
 from rmqcluster.supervisor.api.page.document import POLICY, login_url_of, page_html
+from rmqcluster.supervisor.api.page.frame import REFRESH_QUERY, for_refresh
 from rmqcluster.supervisor.api.page.incidents import HISTORY_POLICY, history_html
 
 
@@ -69,7 +70,8 @@ def page(context: Context) -> Answer:
         return replace(too_early, headers=(*too_early.headers, ("Refresh", "1")))
     newest_event_id = snapshot.events[-1].id if snapshot.events else ""
     cache_key = (snapshot.tick_at, newest_event_id, request.outside, request.has_token)
-    return context.reach.shared.answer(cache_key, context.now, lambda: _page(context, snapshot))
+    whole = context.reach.shared.answer(cache_key, context.now, lambda: _page(context, snapshot))
+    return replace(whole, body=for_refresh(whole.body)) if request.query == REFRESH_QUERY else whole
 
 
 def _page(context: Context, snapshot: Snapshot) -> Answer:

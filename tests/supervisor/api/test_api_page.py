@@ -57,6 +57,12 @@ def test_it_runs_its_own_script_and_no_other() -> None:
     assert all(f'<li class="healthy"><i aria-hidden="true">✓</i><div><b>{node}' in found.body for node in ALL)
 
 
+def test_a_refresh_has_the_content_without_the_style_and_the_script() -> None:
+    body = answer(Request("GET", "/", "refresh"), context(snapshot())).body
+
+    assert [part for part in ("<style>", "<script>", "<b>HEALTHY</b>") if part in body] == ["<b>HEALTHY</b>"]
+
+
 def test_what_is_unknown_is_not_said_to_be_missing() -> None:
     """Without Redis nobody knows the heartbeats; the brokers are still seen to run."""
     body = page(snapshot(store=None)).body

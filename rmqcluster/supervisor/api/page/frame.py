@@ -9,6 +9,7 @@ from pathlib import Path
 STYLE = Path(__file__).with_name("page.css").read_text("utf-8")
 CONTROLS_SCRIPT = Path(__file__).with_name("controls.js").read_text("utf-8")
 STATUS_SCRIPT = CONTROLS_SCRIPT + Path(__file__).with_name("page.js").read_text("utf-8")
+REFRESH_QUERY = "refresh"  # with this, the script of an open status page fetches that page again
 HISTORY_PATH = "/history.html"
 
 
@@ -29,8 +30,13 @@ def policy(script: str) -> tuple[str, str]:
 def framed(title: str, body: str, script: str, head: str = "") -> str:
     """Return a whole document. `title` is text, while `body` and `head` are markup."""
     return (
-        '<!doctype html><html lang="en"><head><meta charset="utf-8">'
+        f'<!doctype html><html lang="en" data-version="{_hash(STYLE + script)}"><head><meta charset="utf-8">'
         '<meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark">'
         f"{head}<title>{escape(title)} - rmqcluster</title><style>{STYLE}</style></head>"
         f'<body><p id="said" role="status"></p>{body}<script>{script}</script></body></html>\n'
     )
+
+
+def for_refresh(document: str) -> str:
+    """Return the status page without its style and script, which are most of it, and which an open page has."""
+    return document.replace(f"<style>{STYLE}</style>", "", 1).replace(f"<script>{STATUS_SCRIPT}</script>", "", 1)

@@ -66,7 +66,7 @@ async function look() {
   lookIn(POLL_MS);
   const requestTime = Date.now();
   try {
-    const response = await fetch("/", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const response = await fetch("/?refresh", { signal: AbortSignal.timeout(TIMEOUT_MS) });
     const text = await response.text(), page = new DOMParser().parseFromString(text, "text/html");
     const isText = response.headers.get("Content-Type")?.startsWith("text/plain");
     if (!response.ok || !page.querySelector("#silent")) failure = isText ? text : `HTTP status ${response.status}`;
@@ -80,8 +80,8 @@ async function look() {
 }
 
 function show(page) {
-  const differs = (tag) => page.querySelector(tag).textContent !== document.querySelector(tag).textContent;
-  if (["script", "style"].some(differs)) return location.reload(); // The member runs another release now.
+  const isOtherRelease = page.documentElement.dataset.version !== document.documentElement.dataset.version;
+  if (isOtherRelease) return location.reload();
   const ratings = () => [...main.querySelectorAll("header, .members li")].map((part) => part.className).join();
   const ratingsBefore = ratings();
   become(main, page.querySelector("main"));
