@@ -5,6 +5,7 @@
 %% relay.py is the other end of the socket.
 fun() ->
     Descriptor = list_to_integer(os:getenv("RMQCLUSTER_RELAY")),
+    process_flag(trap_exit, true),
     Port = open_port({fd, Descriptor, Descriptor}, [binary, {packet, 4}, eof]),
     %% Each node has a process here, so that a frozen one holds up no other.
     Serve = fun(Name, Text) ->
@@ -37,7 +38,9 @@ fun() ->
                     #{To := Server} -> Server ! {incoming, Packet}, Next(Servers);
                     _ -> Next(Servers#{To => spawn(fun() -> Serve(To, Packet) end)})
                 end;
-            {Port, eof} -> halt(0)
+            %% A socket that is closed with packets unread ends the port instead. Flushing it would never finish.
+            {'EXIT', Port, _} -> halt(0, [{flush, false}]);
+            {Port, eof} -> halt(0, [{flush, false}])
         end
     end,
     Route(#{})
