@@ -91,3 +91,4 @@ class PointsRecord:
     messages_at: float | None = None  # that of the newest one with the messages of all quorum queues and streams
     obstacle: Obstacle | None = None
     is_cramped: bool = False  # the bound of the local volume has removed points before their time
+    is_yielding: bool = False  # it keeps failing at the destination, which may be the fault of its own host

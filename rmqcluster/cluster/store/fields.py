@@ -241,7 +241,7 @@ points = record(
         ): "last",
         seconds: "complete_at messages_at",
         record(Obstacle, {word: "kind", remark: "detail"}): "obstacle",
-        flag: "is_cramped",
+        flag: "is_cramped is_yielding",
     },
 )
 _backups = record(

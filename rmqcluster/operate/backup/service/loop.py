@@ -22,6 +22,7 @@ from rmqcluster.operate.backup.service.turn import InstanceTurn, TurnLost
 
 POLL_SECONDS = 10.0  # between a standby's looks at the record
 RETRY_SECONDS = 10.0  # after a failure that has cost little
+YIELD_SECONDS = 180.0  # After failing at the destination for so long, an instance lets another host try.
 REST_SECONDS = 1.0  # after a point that has taken longer than the interval
 _OF_THE_DESTINATION = (StorageFailed, Damaged, NewerFormat, Overtaken, PointTooLarge)
 _LACKING_MESSAGES = (GapKind.SERIES, GapKind.TOO_LARGE, GapKind.UNREADABLE)
@@ -47,6 +48,7 @@ class BackupService:
         self._monotonic = monotonic
         self._maker: PointMaker | None = None
         self._due_at = 0.0
+        self._failing_since: float | None = None
         self._last_said: dict[str, str] = {}  # by topic, so that a lasting state is logged once
 
     def step(self) -> float:
@@ -85,12 +87,15 @@ class BackupService:
         self._turn.take(text, record, self._access.swap)
         self._say("role", f"making a point every {self._settings.every_seconds:g} s, in {self._settings.destination}")
         self._due_at = self._monotonic()
+        self._failing_since = None
         return True
 
     def _attempt(self) -> None:
         """Make a point and expire others. Note the outcome in the record, and set the time of the next attempt."""
         began = self._monotonic()
         pause = self._settings.every_seconds
+        failing_since, self._failing_since = self._failing_since, None
+        self._turn.note(is_yielding=False)  # A long attempt that gets ahead must keep its turn.
         try:
             self._maker = self._maker or self._new_maker()
             self._note(self._maker.make(lambda: self._turn.renew(self._access.swap)), self._monotonic() - began)
@@ -101,6 +106,9 @@ class BackupService:
             if self._say("obstacle", f"no point was made: {obstacle_words(obstacle)}") and _is_fault(obstacle):
                 log.exception("please report this")
             self._turn.note(obstacle=obstacle)
+            if obstacle.kind == ObstacleKind.DESTINATION:
+                self._failing_since = began if failing_since is None else failing_since
+                self._turn.note(is_yielding=began - self._failing_since >= YIELD_SECONDS)
             if not isinstance(error, Obstructed):
                 self._access.disconnect()
             # A destination that fills up may cost a whole backlog's upload each time.

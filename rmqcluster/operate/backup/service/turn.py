@@ -53,7 +53,7 @@ class InstanceTurn:
         now = self._monotonic()
         if self._seen is None or self._seen[0] != text:
             self._seen = (text, now)
-        if record is None or record.instance == self._own.instance:
+        if record is None or record.instance == self._own.instance or record.is_yielding:
             return True
         self._is_starting = self._is_starting and record.host == self._own.host
         return self._is_starting or now - self._seen[1] >= TAKEOVER_SECONDS
@@ -68,6 +68,7 @@ class InstanceTurn:
         if earlier is not None:
             own = self._own
             record = replace(earlier, host=own.host, instance=own.instance, every_seconds=own.every_seconds)
+            record = replace(record, is_yielding=False)
         with self._lock:
             self._write(text, record, swap)
 

@@ -4,6 +4,7 @@ import pytest
 
 from rmqcluster.cluster.core.points import GapKind, ObstacleKind
 from rmqcluster.cluster.core.queues.helpers import JOURNAL, PREFIX
+from rmqcluster.deploy.backups.destination import DirectoryDestination
 from rmqcluster.deploy.backups.keys import Key, Keys
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.backup.archive import Dumped
@@ -17,7 +18,6 @@ from rmqcluster.operate.backup.service.turn import TAKEOVER_SECONDS
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.storage.schema import LANDMARK
 from tests.operate.backup.service.rig import EVERY_SECONDS, World
-
 
 MINUTE = EVERY_SECONDS
 
@@ -68,6 +68,17 @@ def test_one_of_two_instances_works_until_it_falls_silent(world):
     world.due[first] = world.now  # It thaws.
     world.run(3 * MINUTE)
     assert (world.record.host, world.record.last.number) == ("b", 7)
+
+
+def test_an_instance_that_cannot_write_lets_another_host_try_but_not_at_once(world, tmp_path):
+    (tmp_path / "file").touch()
+    world.start("a", destination=DirectoryDestination(tmp_path / "file"))
+    world.run(1)
+    world.start("b")
+    world.run(2 * MINUTE)
+    assert (world.record.host, world.record.obstacle.kind) == ("a", ObstacleKind.DESTINATION)
+    world.run(5 * MINUTE)
+    assert (world.record.host, world.record.obstacle, world.record.is_yielding) == ("b", None, False)
 
 
 def test_an_instance_that_loses_its_turn_during_a_cut_writes_no_point(world):
