@@ -3,7 +3,7 @@
 import io
 import os
 from contextlib import nullcontext
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -147,3 +147,8 @@ def test_a_restore_that_another_command_has_ended_is_not_continued(site, monkeyp
 
     for more, is_unfinished in ((["--plan"], True), (["--only", "tasks"], True), ([], False)):
         assert (run(["restore", *more]), restore_progress.MARK.exists()) == (0, is_unfinished)
+
+
+@pytest.mark.parametrize(("age", "deployment", "seconds"), [(30, 5, 85), (30, 200, 0), (3600, 5, 0)])
+def test_a_quick_deployment_waits_for_the_next_point_of_a_cluster_that_may_run(age, deployment, seconds):
+    assert lost_site._seconds_to_watch(datetime.now(UTC) - timedelta(seconds=age), 60, deployment) == seconds

@@ -2,11 +2,16 @@
 
 import os
 import secrets
+import time
 from contextlib import closing
+from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from rmqcluster.base.commands import Command, DemoCommand
-from rmqcluster.base.config import files
+from rmqcluster.base.config import files, table
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.base.retry import Retry
 from rmqcluster.cli import questions
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain import restore_progress
@@ -32,6 +37,9 @@ from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.sources import RestoreSource
 from rmqcluster.operate.targets.choice import COMPOSE, DEFAULT_STACK
 
+POLL_SECONDS = 10.0
+WATCH_SECONDS_MAX = 120.0
+
 
 def rebuild(found: FoundBackup, address: str | None, hosts: str | None, run: RunOptions) -> BackupSite:
     """Write the saved directory and deploy its cluster, unless only the plan is wanted. Return that cluster."""
@@ -43,10 +51,14 @@ def rebuild(found: FoundBackup, address: str | None, hosts: str | None, run: Run
         _write_directory(found.source, found.keys, address, hosts, run)
     deployment = deployment_of(current_target())
     if not run.only_plan:
+        began_at = time.monotonic()
         _deploy(deployment, run)
         if found.points is not None:
-            with points_of(deployment, found.keys, address) as later:
-                _check_source_is_lost(found.points, later)
+            every_seconds = Reader({}, Path(ENV), lenient=True).value(table.BACKUP_EVERY)
+            seconds = _seconds_to_watch(found.points.points[-1].at, every_seconds, time.monotonic() - began_at)
+            if seconds:
+                say(f"watching for {seconds:.0f} s whether the saved cluster still makes points")
+            Retry(seconds, POLL_SECONDS).until(partial(_list_again, deployment, found, address))
     return site_of(deployment)
 
 
@@ -109,6 +121,19 @@ def _deploy(deployment: AnyDeployment, run: RunOptions) -> None:
         raise
     if code:
         say("warning: the new cluster is not healthy; the restore goes on as far as it can", err=True)
+
+
+def _seconds_to_watch(last_point_at: datetime, every_seconds: float, watched_seconds: float) -> float:
+    """Return how much longer a cluster that still runs may take for its next point, which a deployment outlasts."""
+    needed_seconds = min(1.5 * every_seconds, WATCH_SECONDS_MAX)
+    is_long_silent = (datetime.now(UTC) - last_point_at).total_seconds() > 5 * every_seconds
+    return 0.0 if is_long_silent else max(0.0, needed_seconds - watched_seconds)
+
+
+def _list_again(deployment: AnyDeployment, found: FoundBackup, address: str | None) -> None:
+    assert found.points is not None
+    with points_of(deployment, found.keys, address) as later:
+        _check_source_is_lost(found.points, later)
 
 
 def _check_source_is_lost(before: PointList, after: PointList) -> None:

@@ -104,7 +104,7 @@ def restore(
         if rehearse:
             return run_rehearsal(deployment, wanted, options.choice, as_json=as_json)
         if (file or address) and only is None and restore_progress.is_blank(deployment):
-            return _on_blank_hosts(deployment, wanted, run, skip_refused=skip_refused)
+            return _on_blank_hosts(deployment, wanted, options, run, skip_refused=skip_refused)
         if hosts is not None:
             raise click.UsageError("--hosts is for a whole restore with FILE or --from, in an empty directory")
         with wanted.opened(deployment, only, options.choice) as found:
@@ -117,7 +117,9 @@ def restore(
         return code
 
 
-def _on_blank_hosts(deployment: AnyDeployment, wanted: WantedBackup, run: RunOptions, *, skip_refused: bool) -> int:
+def _on_blank_hosts(
+    deployment: AnyDeployment, wanted: WantedBackup, options: RestoreOptions, run: RunOptions, *, skip_refused: bool
+) -> int:
     """Deploy the saved cluster from this directory, and restore everything into it."""
     from rmqcluster.cli.maintain import lost_site  # It needs Docker's SDK, which a member's image lacks.
 
@@ -128,7 +130,7 @@ def _on_blank_hosts(deployment: AnyDeployment, wanted: WantedBackup, run: RunOpt
         if run.only_plan:
             return int(ExitCode.OK)
         source = replace(found.source, lines=(), asks=False, argument="")
-        options = RestoreOptions(adds=True)  # Applications that were left running may have published already.
+        options = replace(options, adds=True)  # Applications that were left running may have published already.
         code = run_restore(site, source, None, options, run, skip_refused=skip_refused)
     restore_progress.end()
     return code

@@ -20,13 +20,13 @@ from rmqcluster.operate.backup.archive import Manifest
 from rmqcluster.operate.backup.batches import Batch, SavedQueue, parse_index, read_batches
 from rmqcluster.operate.backup.contents import QueueName, parse_contents
 from rmqcluster.operate.backup.message_choice import QueueChoice
+from rmqcluster.operate.backup.message_progress import BatchOperator
 from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
 from rmqcluster.operate.backup.message_saving import MessageOptions, MessageSource
 from rmqcluster.operate.backup.rehearsing import RehearsalRequest
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.throw_away_broker import throw_away_broker
-from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.session import Session
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ def answer(session: Session, request: RehearsalRequest, operator: "Operator") ->
 
 
 def _site(broker: Session) -> BackupSite:
-    silent = LocalOperator(lambda _: None)
+    silent = BatchOperator(lambda _: None, "", 0)
 
     def ask_about_messages(verb: str, argument: Any, operator: "Operator | None") -> Any:
         return message_requests.answer(broker, BackupMessagesRequest(verb, argument), operator or silent)

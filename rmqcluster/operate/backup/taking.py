@@ -21,6 +21,7 @@ from typing import IO
 from rmqcluster import __version__
 from rmqcluster.base.commands import CONVERT
 from rmqcluster.base.text import printable
+from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import without_conversion
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.deploy.backups.keys import KEY_FILE, Key
@@ -342,7 +343,8 @@ def continues(contents: Inventory, cluster_ids: Collection[str]) -> bool:
     It may if it is one of them, if it was restored from one, or if no id is known. After a disaster, cron may run
     before the operator restores, and must not replace the good backup with that of an empty cluster.
     """
-    own_ids = (contents.cluster_id, contents.parameter(BACKUP_PARAMETER).get("continues"))
+    former_id = contents.parameter(PARAMETER).get("former_id")  # from before a `recover`
+    own_ids = (contents.cluster_id, former_id, contents.parameter(BACKUP_PARAMETER).get("continues"))
     return not any(cluster_ids) or any(cluster_id in own_ids for cluster_id in cluster_ids if cluster_id)
 
 

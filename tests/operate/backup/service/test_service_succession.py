@@ -46,3 +46,9 @@ def test_a_restore_on_blank_hosts_that_is_given_up_is_not_continued_later(broker
     restore_progress.MARK.touch()
     assert (run("restore", "--abandon", "--plan")[0], restore_progress.MARK.exists()) == (0, True)
     assert (run("restore", "--abandon", "--yes")[0], restore_progress.MARK.exists()) == (0, False)
+
+
+def test_a_recovered_cluster_may_add_to_its_earlier_backup_files():
+    recovered = {"name": "rmqcluster", "value": {"cluster_id": "new", "former_id": "old"}}
+    inventory = Inventory({"global_parameters": [recovered]}, {})
+    assert [taking.continues(inventory, {cluster_id}) for cluster_id in ("old", "other")] == [True, False]
