@@ -59,7 +59,7 @@ def history_html(incidents: Sequence[Incident], number: int, node: str, shell: S
 def _section(entries: Sequence[str], links: str) -> str:
     content = f'<ul class="incidents">{"".join(entries)}</ul>' if entries else "<p>nothing is recorded</p>"
     return (
-        '<section id="history" aria-labelledby="w"><h2 id="w">What happened, newest first. Times are UTC</h2>'
+        '<section id="history" aria-labelledby="w"><h2 id="w">What happened, newest first (UTC)</h2>'
         f"{content}<p>{links}</p></section>"
     )
 
@@ -67,7 +67,7 @@ def _section(entries: Sequence[str], links: str) -> str:
 def _entry(incident: Incident, shell: Shell, where: str, events_shown: int, now: float | None = None) -> str:
     """Return an incident as a list item, with its events in a fold. With `now`, it says how long ago it began."""
     key = escape(incident.id)
-    age = "" if now is None else f"{duration(now - incident.began_at)} ago"
+    age = "" if now is None else f"{duration(now - incident.began_at)}&nbsp;ago"
     when = " · ".join(filter(None, (f"<time>{utc(incident.began_at)}</time>", age, _length(incident))))
     story = escape(" ".join(filter(None, (incident.clients, incident.ending))))
     advice = sentences([advice_for(shell, incident.do)], can_be_copied=True) if incident.do else ""
@@ -83,7 +83,7 @@ def _length(incident: Incident) -> str:
     words = length(incident)
     if incident.state is not IncidentState.ENDED:
         return f"<strong>{words}</strong>"
-    return f"lasted {words}" if words else ""
+    return f"lasted&nbsp;{words}" if words else ""
 
 
 def _style(incident: Incident) -> str:
