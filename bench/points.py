@@ -23,7 +23,7 @@ from bench.rivals import Say
 from bench.saturation import Flood, floods, take_turn
 from bench.sides import Side
 from bench.table import Row, middle, spread
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup.points import objects
 from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
 from rmqcluster.operate.backup.points.repository import Repository
@@ -136,7 +136,7 @@ def _ten_times_the_points(few: int) -> Row:
     """Time the repository's share of a point. Each point adds a message, and none expires."""
     seconds = []
     with tempfile.TemporaryDirectory() as directory:
-        writer = PointWriter(DirectoryStorage(Path(directory)), Key.generate())
+        writer = PointWriter(DirectoryStorage(Path(directory)), BackupKey.generate())
         for number in range(10 * few):
             began_at = time.monotonic()
             add_point(writer, {"orders": {number: os.urandom(1024)}}, every_seconds=1)
@@ -153,7 +153,7 @@ def _growth(what: str, peer: str, few_seconds: float, many_seconds: float) -> Ro
 
 @contextmanager
 def _service(cluster: LimitedCluster, every_seconds: int) -> Iterator[Service]:
-    key = Key.generate()
+    key = BackupKey.generate()
     with tempfile.TemporaryDirectory() as directory:
         environment = cluster.environment(1) | {"BACKUP_IDENTITY": key.identity.value, "BACKUP_TO": directory}
         environment["BACKUP_EVERY_SECONDS"] = str(every_seconds)

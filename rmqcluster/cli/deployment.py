@@ -19,7 +19,7 @@ from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.backups.destination import Destination
-from rmqcluster.deploy.backups.keys import Keys, find_keys
+from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
 from rmqcluster.errors import RmqclusterError, WrongArgument
 from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.backup.points.storage import ReadableStorage
@@ -67,12 +67,12 @@ class ClusterDeployment(ABC, Generic[Target]):
         """Return the directory in which the key of the cluster's backups belongs, or None if this host has none."""
         return None
 
-    def backup_keys(self) -> Keys | None:
+    def backup_keys(self) -> BackupKeys | None:
         """Return the keys of the cluster's backups, or None if this host has none. Raises ConfigurationError."""
         directory = self.key_directory()
         return None if directory is None else find_keys(directory)
 
-    def sealed_directory(self, keys: Keys) -> bytes | None:
+    def sealed_directory(self, keys: BackupKeys) -> bytes | None:
         """Return the cluster's directory as it is now, sealed with these keys, or None if it has no such directory."""
         return None
 

@@ -14,7 +14,7 @@ from rmqcluster.cli.maintain import lost_site, restore, restore_progress
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.deploy.backups import new_site, sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles, SavedFile
-from rmqcluster.deploy.backups.keys import Keys, read_keys
+from rmqcluster.deploy.backups.keys import BackupKeys, read_keys
 from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
 from rmqcluster.errors import NotRunning, OperationRefused
 from rmqcluster.operate.backup import archive
@@ -38,7 +38,7 @@ def site(tmp_path, monkeypatch):
     """A backup and its key beside an empty directory, in which the test works."""
     for name in [name for name in os.environ if name.startswith(("RMQCLUSTER_", "RABBITMQ_", "MQ_", "REDIS_"))]:
         monkeypatch.delenv(name)
-    keys = Keys.generate()
+    keys = BackupKeys.generate()
     (tmp_path / "backup.key").write_text(keys.as_text())
     manifest = Manifest(AT, "lost", "0.19.0", "4.2.5", None)
     contents = Inventory({"users": [{"name": "admin"}]}, {})

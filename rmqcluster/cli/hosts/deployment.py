@@ -17,7 +17,7 @@ from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.destination import Destination, DirectoryDestination
-from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.backups.service_setup import destination_of
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.backups import saved_files
@@ -54,7 +54,7 @@ class SshHosts(ClusterDeployment[SshTarget]):
     def key_directory(self) -> Path:
         return self.target.directory
 
-    def sealed_directory(self, keys: Keys) -> bytes:
+    def sealed_directory(self, keys: BackupKeys) -> bytes:
         return sealing.seal(saved_files(self.target.project, keys), keys)
 
     def backup_destination(self) -> Destination | None:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.hosts.backup_unit import local_repository
 from rmqcluster.deploy.hosts.backups import deployed_keys
 from rmqcluster.deploy.hosts.fleet import HostFleet
@@ -43,7 +43,7 @@ class HostStorage:
             raise StorageFailed(str(error)) from error
 
 
-def storages(fleet: HostFleet, directories: Sequence[str], keys: Keys | None) -> list[ReadableStorage]:
+def storages(fleet: HostFleet, directories: Sequence[str], keys: BackupKeys | None) -> list[ReadableStorage]:
     """Return these directories and the local points on every listed host, since one that has left keeps its points.
 
     Without `keys`, the local points are those of the key with which the service is deployed.

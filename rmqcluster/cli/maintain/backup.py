@@ -16,7 +16,7 @@ from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.backup_site import FROM, KEY, QUEUES, VHOST, keys_of, points_of, site_of
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, is_terminal, waiting_for, warn
-from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.errors import BrokerUnavailable, Busy, ExitCode, RmqclusterError
 from rmqcluster.operate.backup import point_reports, reports, taking
 from rmqcluster.operate.backup.message_choice import QueueChoice
@@ -93,7 +93,7 @@ def backup(
 
 
 def _list_points(
-    deployment: AnyDeployment, keys: Keys | None, address: str | None, choice: QueueChoice, *, as_json: bool
+    deployment: AnyDeployment, keys: BackupKeys | None, address: str | None, choice: QueueChoice, *, as_json: bool
 ) -> int:
     """Print the restore points. The exit code is DEGRADED if there is none, or if some could not be read."""
     with points_of(deployment, keys, address) as found:

@@ -14,7 +14,7 @@ from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.terminal import waiting_for, warn
 from rmqcluster.deploy.backups.cluster_files import ENV
 from rmqcluster.deploy.backups.destination import Destination, parse_destination
-from rmqcluster.deploy.backups.keys import KEY_FILE, Keys, read_keys
+from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKeys, read_keys
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup import point_list
 from rmqcluster.operate.backup.brokers import BackupRequest
@@ -52,13 +52,13 @@ def destination_at(address: str) -> Destination:
     return parse_destination(address if "://" in address else str(Path(address).absolute()), variables, "--from")
 
 
-def keys_of(deployment: AnyDeployment, key_file: Path | None) -> Keys | None:
+def keys_of(deployment: AnyDeployment, key_file: Path | None) -> BackupKeys | None:
     """Return the keys that `--key` names, or else the cluster's, if it has any. Raises ConfigurationError."""
     return deployment.backup_keys() if key_file is None else read_keys(key_file)
 
 
 @contextmanager
-def points_of(deployment: AnyDeployment, keys: Keys | None, address: str | None = None) -> Iterator[PointList]:
+def points_of(deployment: AnyDeployment, keys: BackupKeys | None, address: str | None = None) -> Iterator[PointList]:
     """List the cluster's restore points, or those at `address`, and keep their storages open for the block.
 
     It warns of what cannot be read.

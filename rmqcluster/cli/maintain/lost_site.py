@@ -26,7 +26,7 @@ from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.backups import new_site, sealing
 from rmqcluster.deploy.backups.cluster_files import ENV, ClusterFiles
 from rmqcluster.deploy.backups.destination import DirectoryDestination, SftpDestination
-from rmqcluster.deploy.backups.keys import Keys, ensure_keys
+from rmqcluster.deploy.backups.keys import BackupKeys, ensure_keys
 from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
 from rmqcluster.deploy.hosts.new_site import over_ssh
 from rmqcluster.deploy.swarm.engine.client import Engine
@@ -63,7 +63,7 @@ def rebuild(found: FoundBackup, address: str | None, hosts: str | None, run: Run
 
 
 def _write_directory(
-    source: RestoreSource, keys: Keys | None, address: str | None, hosts: str | None, run: RunOptions
+    source: RestoreSource, keys: BackupKeys | None, address: str | None, hosts: str | None, run: RunOptions
 ) -> None:
     """Say what will happen and, unless only that is wanted, write the saved files here. It replaces none."""
     sealed = source.backup.directory

@@ -13,7 +13,7 @@ from rmqcluster.base.commands import shell_word
 from rmqcluster.base.moments import parse_moment
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.backup_site import keys_of, points_of, site_of
-from rmqcluster.deploy.backups.keys import Keys, find_keys
+from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
 from rmqcluster.operate.backup import point_choice, sources
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.point_choice import WantedTime
@@ -26,7 +26,7 @@ _WITH_SECONDS = re.compile(r"\d:\d\d:\d\d")
 @dataclass(frozen=True, slots=True)
 class FoundBackup:
     source: RestoreSource
-    keys: Keys | None
+    keys: BackupKeys | None
     has_own_key: bool  # whether the keys are those of the cluster that the command acts on
     points: PointList | None = None  # from which it was chosen, unless it is a file
 

@@ -25,7 +25,7 @@ from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.destination import Destination
-from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.backups.service_setup import destination_of
 from rmqcluster.deploy.rollout.questions import Observer
 from rmqcluster.deploy.swarm.compose import stack_file
@@ -70,7 +70,7 @@ class Stack(ClusterDeployment[StackTarget]):
     def key_directory(self) -> Path | None:
         return self.target.dotenv.parent if self.target.has_directory else None
 
-    def sealed_directory(self, keys: Keys) -> bytes | None:
+    def sealed_directory(self, keys: BackupKeys) -> bytes | None:
         if not (self.target.has_directory and self.target.dotenv.exists()):
             return None
         files = backups.gathered(wanted.find(self.target.directory, os.environ), keys)

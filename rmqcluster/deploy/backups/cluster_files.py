@@ -13,7 +13,7 @@ from rmqcluster.base import atomic
 from rmqcluster.base.config import env_file, files, private_files
 from rmqcluster.base.config.private_files import Private
 from rmqcluster.base.text import printable
-from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, Key
+from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, BackupKey
 from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused
 
 ENV = ".env"
@@ -78,7 +78,7 @@ class ClusterFiles:
 def gather(
     directory: Path,
     dotenv: Path,
-    key: Key,
+    key: BackupKey,
     *,
     paths: Iterable[Path | str],
     settings: Mapping[str, str] | None = None,

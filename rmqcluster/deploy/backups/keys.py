@@ -218,8 +218,3 @@ def _age() -> Any:
     import pyrage  # type: ignore[import-untyped]
 
     return pyrage
-
-
-# Earlier names, until their importers have changed.
-Key = BackupKey
-Keys = BackupKeys

@@ -15,14 +15,14 @@ from pathlib import PurePosixPath
 from rmqcluster.base.config import files
 from rmqcluster.base.text import printable
 from rmqcluster.deploy.backups.cluster_files import ENV, ClusterFiles, SavedFile
-from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, Keys, Undecryptable, encrypt_to
+from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, BackupKeys, Undecryptable, encrypt_to
 from rmqcluster.errors import ConfigurationError
 
 UNPACKED_BYTES_MAX = 512 * files.MIB
 _FINGERPRINT_DIGITS = 12
 
 
-def seal(cluster: ClusterFiles, keys: Keys) -> bytes:
+def seal(cluster: ClusterFiles, keys: BackupKeys) -> bytes:
     """Return the ciphertext of the files. It differs at each call, so compare their `fingerprint` instead."""
     packed = BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as archive:
@@ -34,7 +34,7 @@ def seal(cluster: ClusterFiles, keys: Keys) -> bytes:
     return encrypt_to(keys.directory_recipient, gzip.compress(packed.getvalue(), mtime=0))
 
 
-def fingerprint(cluster: ClusterFiles, keys: Keys) -> str:
+def fingerprint(cluster: ClusterFiles, keys: BackupKeys) -> str:
     """Return a name for the files' content that anybody may see. The comments and the order in `.env` do not count."""
     secret = keys.points.identity.value.encode()
     hashes = {name: hmac.digest(secret, file.content, "sha256").hex() for name, file in cluster.files.items()}
@@ -42,7 +42,7 @@ def fingerprint(cluster: ClusterFiles, keys: Keys) -> str:
     return hmac.digest(secret, content.encode(), "sha256").hex()[:_FINGERPRINT_DIGITS]
 
 
-def fitting(cluster: ClusterFiles, keys: Keys, limit_bytes: int) -> ClusterFiles:
+def fitting(cluster: ClusterFiles, keys: BackupKeys, limit_bytes: int) -> ClusterFiles:
     """Leave out the files that compress worst, until the sealed rest has at most this size. `.env` always stays."""
     while len(cluster.files) > 1 and len(seal(cluster, keys)) > limit_bytes:
         sizes = {name: len(zlib.compress(file.content)) for name, file in cluster.files.items() if name != ENV}
@@ -53,7 +53,7 @@ def fitting(cluster: ClusterFiles, keys: Keys, limit_bytes: int) -> ClusterFiles
     return cluster
 
 
-def unseal(sealed: bytes, keys: Keys) -> ClusterFiles:
+def unseal(sealed: bytes, keys: BackupKeys) -> ClusterFiles:
     """Return the files in a ciphertext.
 
     Raises ConfigurationError if `keys` are not those of `backup.key`, and Undecryptable.

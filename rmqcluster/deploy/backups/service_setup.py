@@ -11,7 +11,7 @@ from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.destination import Destination, SftpDestination, configured_destination
-from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, Keys, ensure_keys, find_keys
+from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, BackupKeys, ensure_keys, find_keys
 from rmqcluster.errors import Busy, ConfigurationError
 
 
@@ -33,7 +33,7 @@ def destination_of(directory: Path, variables: Mapping[str, str]) -> Destination
     return destination
 
 
-def keys_to_deploy(directory: Path, running: Collection[str]) -> tuple[Keys, bool]:
+def keys_to_deploy(directory: Path, running: Collection[str]) -> tuple[BackupKeys, bool]:
     """Return the directory's keys or else new ones, and whether they are new. Nothing is written.
 
     `running` has the fingerprints of the points' keys with which the service is deployed. Raises ConfigurationError if
@@ -48,7 +48,7 @@ def keys_to_deploy(directory: Path, running: Collection[str]) -> tuple[Keys, boo
         )
     if found and not found.directory_recipient:
         raise ConfigurationError(f"the key in {directory} is incomplete. Put your copy of {KEY_FILE} there")
-    return found or Keys.generate(), found is None
+    return found or BackupKeys.generate(), found is None
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class BackupSetup:
 
     directory: Path  # where the key files belong
     destination: Destination | None
-    keys: Keys
+    keys: BackupKeys
     is_key_new: bool  # it is in no file until `store_keys` is called
     files: ClusterFiles
 

@@ -17,7 +17,7 @@ from rmqcluster.base.config.settings import Setting
 from rmqcluster.base.config.variables import HARMLESS
 from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.deploy.backups.destination import Destination, DirectoryDestination, S3Destination, SftpDestination
-from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
 from rmqcluster.deploy.hosts.libraries import Libraries
@@ -99,7 +99,7 @@ WantedBy=multi-user.target
 _LIFETIME_WITH_OWN_CERTIFICATES = "6h"
 
 
-def local_repository(keys: Keys) -> str:
+def local_repository(keys: BackupKeys) -> str:
     """Return where a host keeps the local points of this key. Those of a lost key are thus not in a new one's way."""
     return str(layout.LOCAL_POINTS / keys.points.fingerprint)
 
@@ -112,7 +112,7 @@ class BackupUnit:
     variables: Mapping[str, str]  # of the operator's `.env`
     member_settings: Mapping[str, str]
     nodes: Sequence[str]
-    keys: Keys
+    keys: BackupKeys
     destination: Destination | None
     ssh_key: bytes = b""
 

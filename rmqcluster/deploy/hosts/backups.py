@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.deploy.backups import cluster_files, service_setup
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.destination import S3Destination, SftpDestination
-from rmqcluster.deploy.backups.keys import Keys, parse_keys
+from rmqcluster.deploy.backups.keys import BackupKeys, parse_keys
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.hosts import certificates, layout
 from rmqcluster.deploy.hosts.backup_unit import BackupUnit
@@ -47,7 +47,7 @@ class BackupsNotDeployed(NotRunning):
     """The members are as they are wanted, but the backup service is not."""
 
 
-def saved_files(project: HostsProject, keys: Keys) -> ClusterFiles:
+def saved_files(project: HostsProject, keys: BackupKeys) -> ClusterFiles:
     """Return what blank hosts need of the operator's directory. Raises ConfigurationError."""
     gathered = cluster_files.gather(
         project.directory,
@@ -61,7 +61,7 @@ def saved_files(project: HostsProject, keys: Keys) -> ClusterFiles:
     return replace(gathered, files={name: file for name, file in gathered.files.items() if name != derived})
 
 
-def deployed_keys(fleet: HostFleet) -> Iterator[Keys]:
+def deployed_keys(fleet: HostFleet) -> Iterator[BackupKeys]:
     """Yield the keys that the service has on each host. A damaged file counts as none, so that `up` replaces it."""
     for facts in fleet.facts.values():
         with suppress(ConfigurationError):

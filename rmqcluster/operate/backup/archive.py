@@ -25,7 +25,7 @@ from rmqcluster.base.config.private_files import BACKUP_TRAILER
 from rmqcluster.base.strict_json import count_values, parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.export import BYTES_MAX, VALUES_MAX
-from rmqcluster.deploy.backups.keys import KEY_FILE, Key
+from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKey
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused
 from rmqcluster.operate.backup import envelope
 from rmqcluster.operate.backup.batches import Batch, SavedQueue, count_messages, parse_index, read_batches
@@ -186,7 +186,7 @@ class _ChunkReader(io.BufferedReader):
 
 
 @contextmanager
-def opened(path: Path, key: Key | None = None) -> Iterator[Archive]:
+def opened(path: Path, key: BackupKey | None = None) -> Iterator[Archive]:
     """Verify the backup at `path`, and keep it open for the block.
 
     Raises UnusableBackup unless the file is an intact backup in a format that this release knows, and either is not
@@ -204,7 +204,7 @@ def opened(path: Path, key: Key | None = None) -> Iterator[Archive]:
         yield backup
 
 
-def read_back(file: IO[bytes], path: Path, key: Key | None) -> None:
+def read_back(file: IO[bytes], path: Path, key: BackupKey | None) -> None:
     """Check that a restore could read everything that `write` has written to `file`.
 
     Raises CommandFailed if not. `path` is the name to show in that error.
@@ -219,7 +219,7 @@ def read_back(file: IO[bytes], path: Path, key: Key | None) -> None:
         raise CommandFailed(f"{path} was not written, as it could not be restored: {error}") from error
 
 
-def previous(path: Path, key: Key | None) -> Predecessor | None:
+def previous(path: Path, key: BackupKey | None) -> Predecessor | None:
     """Describe the backup that is about to be replaced, or return None if the file is missing or empty.
 
     Raises OperationRefused if something other than a backup is at `path`, or one that `key` does not open.
@@ -248,7 +248,7 @@ def write(
     dump: Callable[[Sink], None] | None,
     save_messages: Callable[[Sink], Sequence[SavedQueue]] | None = None,
     *,
-    key: Key | None = None,
+    key: BackupKey | None = None,
     sealed_directory: bytes | None = None,
     loss_record: Callable[[], LossRecord] = LossRecord,
 ) -> Sequence[SavedQueue] | None:
@@ -281,7 +281,7 @@ def write(
 
 
 @contextmanager
-def _new_zip(file: IO[bytes], manifest: Manifest, key: Key | None) -> Iterator[ZipFile]:
+def _new_zip(file: IO[bytes], manifest: Manifest, key: BackupKey | None) -> Iterator[ZipFile]:
     """Yield the archive that gets a backup's files. After the block, `file` ends with room for the checksum."""
     number = ENCRYPTED_FORMAT if key else MESSAGES_FORMAT if manifest.messages_included else FORMAT
     with ZipFile(file, "w", ZIP_STORED if key else ZIP_DEFLATED, compresslevel=1) as outer:
@@ -373,7 +373,7 @@ def _digest(file: IO[bytes]) -> bytes:
     return digest.hexdigest().encode()
 
 
-def _plain(path: Path, file: IO[bytes], key: Key | None) -> ZipFile:
+def _plain(path: Path, file: IO[bytes], key: BackupKey | None) -> ZipFile:
     """Return the archive that has the backup's files: `file` itself, or the content of its envelope."""
     number, _ = _format(path, file)
     outer = ZipFile(file)

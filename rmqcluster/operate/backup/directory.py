@@ -12,7 +12,7 @@ from pathlib import Path
 
 from rmqcluster.base.atomic import sync_directory
 from rmqcluster.base.commands import shell_word
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.backup import archive, rescues, retention
 from rmqcluster.operate.backup.archive import LockedBackup, UnusableBackup
@@ -40,7 +40,7 @@ class BackupDirectory:
     generations: list[BackupGeneration]
     unreadable: list[UnreadableGeneration]
     next_number: int
-    key: Key | None  # with which they were opened
+    key: BackupKey | None  # with which they were opened
 
     def next_path(self, at: datetime, *, is_complete: bool) -> Path:
         """Return the path for a new backup that is taken at this time."""
@@ -79,7 +79,7 @@ def create(path: Path) -> None:
         raise CommandFailed(f"the directory {path} cannot be created: {error.strerror}") from error
 
 
-def read(path: Path, key: Key | None) -> BackupDirectory:
+def read(path: Path, key: BackupKey | None) -> BackupDirectory:
     """List the generations in the directory, ignoring symbolic links.
 
     Every file is verified, so that a damaged one never counts among the backups that are kept.
@@ -203,7 +203,7 @@ def _of_one_cluster(backups: BackupDirectory, running_id: Callable[[], str]) -> 
     raise _undecided(f"{backups.path} has backups of several clusters. Their newest are {names}")
 
 
-def _generation(file: Path, number: int, key: Key | None, *, is_complete: bool) -> BackupGeneration:
+def _generation(file: Path, number: int, key: BackupKey | None, *, is_complete: bool) -> BackupGeneration:
     """Verify the file, and return its summary. Raises UnusableBackup."""
     with archive.opened(file, key) as saved:
         manifest = saved.manifest

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from zipfile import ZIP_STORED, ZipFile
 
 from rmqcluster.base.strict_json import parse_json
-from rmqcluster.deploy.backups.keys import Key, Undecryptable
+from rmqcluster.deploy.backups.keys import BackupKey, Undecryptable
 
 LABEL = "label.json"
 HASHES = "hashes.age"
@@ -39,7 +39,7 @@ def read_label(envelope: ZipFile) -> Label:
 class PieceWriter(io.RawIOBase):
     """A stream that encrypts what it gets into an envelope. Call `finish` after the last write."""
 
-    def __init__(self, envelope: ZipFile, key: Key, cluster_id: str) -> None:
+    def __init__(self, envelope: ZipFile, key: BackupKey, cluster_id: str) -> None:
         self._envelope = envelope
         self._key = key
         self._pending = bytearray()
@@ -76,7 +76,7 @@ class PieceWriter(io.RawIOBase):
 class PieceReader(io.RawIOBase):
     """The decrypted content of an envelope, as a file. Opening and reading it raise ValueError if it was altered."""
 
-    def __init__(self, envelope: ZipFile, key: Key) -> None:
+    def __init__(self, envelope: ZipFile, key: BackupKey) -> None:
         self._envelope = envelope
         self._key = key
         document = parse_json(self._decrypted(_read(envelope, HASHES)))

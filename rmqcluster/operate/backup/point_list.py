@@ -7,13 +7,13 @@ from datetime import datetime
 
 from rmqcluster.base.moments import in_both_zones
 from rmqcluster.cluster.core.points import GapKind
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate.backup.batches import SavedQueue
 from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.points.object_reader import in_parallel
-from rmqcluster.operate.backup.points.repository import Listing, Repository
+from rmqcluster.operate.backup.points.repository import PointListing, Repository
 from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.backup.points.summary import PointSummary
 from rmqcluster.operate.backup.retention import RowCount
@@ -58,7 +58,7 @@ class ListedPoint:
 class PointList:
     points: list[ListedPoint]  # the oldest first
     problems: list[str]  # the storages and points that could not be read
-    listings: Mapping[Repository, Listing]
+    listings: Mapping[Repository, PointListing]
 
     def queues(self, choice: QueueChoice) -> dict[ListedPoint, list[SavedQueue]]:
         """Return what each point has of the chosen queues. One without messages, or a damaged one, is left out."""
@@ -76,10 +76,10 @@ class PointList:
         }
 
 
-def read(storages: Sequence[ReadableStorage], key: Key) -> PointList:
+def read(storages: Sequence[ReadableStorage], key: BackupKey) -> PointList:
     """List the points. If no storage can be read, the first one's error is raised."""
 
-    def attempt(repository: Repository) -> Listing | RmqclusterError:
+    def attempt(repository: Repository) -> PointListing | RmqclusterError:
         try:
             return repository.listing()
         except RmqclusterError as error:
@@ -87,7 +87,7 @@ def read(storages: Sequence[ReadableStorage], key: Key) -> PointList:
 
     repositories = [Repository(storage, key) for storage in storages]
     results = dict(zip(repositories, in_parallel(attempt, repositories), strict=True))
-    listings = {repository: result for repository, result in results.items() if isinstance(result, Listing)}
+    listings = {repository: result for repository, result in results.items() if isinstance(result, PointListing)}
     errors = [result for result in results.values() if isinstance(result, RmqclusterError)]
     if errors and not listings:
         raise errors[0]
@@ -97,6 +97,6 @@ def read(storages: Sequence[ReadableStorage], key: Key) -> PointList:
     return PointList(list(points), list(map(str, errors)), listings)
 
 
-def _points(repository: Repository, listing: Listing) -> list[ListedPoint]:
+def _points(repository: Repository, listing: PointListing) -> list[ListedPoint]:
     pinned = listing.pinned
     return [ListedPoint(repository, summary, pinned.get(summary.number, "")) for summary in listing.points]

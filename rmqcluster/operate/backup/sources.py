@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from rmqcluster.base.text import listed, printable
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup import archive, choosing, directory, missing_queues, taking
 from rmqcluster.operate.backup.backup import Backup
 from rmqcluster.operate.backup.choosing import BackupOffer, Refill
@@ -37,7 +37,7 @@ class RestoreSource:
 
 @contextmanager
 def from_path(
-    site: BackupSite, path: Path, key: Key | None, only: str | None, choice: QueueChoice
+    site: BackupSite, path: Path, key: BackupKey | None, only: str | None, choice: QueueChoice
 ) -> Iterator[RestoreSource]:
     """Open the file `path` or, if that is a directory, the right one of its backups.
 

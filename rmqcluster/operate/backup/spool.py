@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO
 from zipfile import ZipFile
 
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.envelope import PieceReader, PieceWriter
 
@@ -22,7 +22,7 @@ class _EncryptedFile:
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        self._key = Key.generate()
+        self._key = BackupKey.generate()
         self._envelope = ZipFile(file, "w")
         self._writer = PieceWriter(self._envelope, self._key, "")
         self._reader: io.BufferedReader | None = None

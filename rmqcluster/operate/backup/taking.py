@@ -24,7 +24,7 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import without_conversion
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
-from rmqcluster.deploy.backups.keys import KEY_FILE, Key
+from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKey
 from rmqcluster.errors import OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.backup import archive, directory
 from rmqcluster.operate.backup.archive import Dumped, Manifest, Predecessor, Sink
@@ -51,7 +51,7 @@ class BackupOptions:
 
     with_tasks: bool = True
     messages: MessageOptions | None = None
-    key: Key | None = None  # It is encrypted if there is one.
+    key: BackupKey | None = None  # It is encrypted if there is one.
     sealed_directory: bytes | None = None
 
 

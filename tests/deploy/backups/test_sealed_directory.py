@@ -11,10 +11,10 @@ import pytest
 from rmqcluster.base import atomic
 from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.cluster_files import gather
-from rmqcluster.deploy.backups.keys import Keys, Undecryptable, encrypt_to
+from rmqcluster.deploy.backups.keys import BackupKeys, Undecryptable, encrypt_to
 from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused
 
-KEYS = Keys.generate()
+KEYS = BackupKeys.generate()
 
 
 def put(path, content, mode=0o600):
@@ -60,7 +60,7 @@ def test_only_the_directorys_key_opens_it(shop):
     with pytest.raises(ConfigurationError, match=r"Use your copy of backup\.key"):
         sealing.unseal(sealed, KEYS.without_directory_key())
     with pytest.raises(Undecryptable, match="the saved directory cannot be opened"):
-        sealing.unseal(sealed, Keys.generate())
+        sealing.unseal(sealed, BackupKeys.generate())
     with pytest.raises(Undecryptable):
         sealing.unseal(sealed[:-1], KEYS)
 
@@ -109,7 +109,7 @@ def test_the_fingerprint_follows_the_content_and_nothing_else(shop):
     put(shop / ".env", "RMQCLUSTER_SIZE=5\nMQ_APP1_PASS=canary\n")
     assert fingerprint() == planned != before
     put(shop / "tls/ca.key", "another")
-    assert len({before, planned, fingerprint(), fingerprint(Keys.generate())}) == 4
+    assert len({before, planned, fingerprint(), fingerprint(BackupKeys.generate())}) == 4
 
 
 def test_what_does_not_fit_is_named(shop):

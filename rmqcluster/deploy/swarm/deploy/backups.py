@@ -9,7 +9,7 @@ from rmqcluster.base.config import table
 from rmqcluster.base.retry import Retry
 from rmqcluster.deploy.backups import cluster_files, sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
-from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.backups.service_setup import BackupSetup, destination_of, keys_to_deploy
 from rmqcluster.deploy.pki import provided
 from rmqcluster.deploy.swarm.compose import stack_file
@@ -54,7 +54,7 @@ def key_directory(project: Project) -> Path:
     return wanted.dotenv(project.directory, os.environ).parent
 
 
-def gathered(project: Project, keys: Keys) -> ClusterFiles:
+def gathered(project: Project, keys: BackupKeys) -> ClusterFiles:
     """Return the files of the stack's directory, with `.env` as `up` leaves it. Raises ConfigurationError."""
     dotenv = wanted.dotenv(project.directory, os.environ)
     settings = project.settings_in_effect(dotenv) | publishing.unrecorded(dotenv, project.variables)

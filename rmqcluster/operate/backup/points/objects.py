@@ -107,7 +107,3 @@ def parse_label(data: bytes) -> tuple[int, str] | None:
         return int(fields["rmqcluster_points_format"]), str(fields.get("key"))
     except (KeyError, TypeError, ValueError, OverflowError):
         return None
-
-
-# Earlier names, until their importers have changed.
-NewerFormat = NewerPointFormat

@@ -144,7 +144,3 @@ class Repository:
             return True, Damaged(self, name, str(problem))
         except (Damaged, NewerPointFormat) as error:
             return True, error
-
-
-# Earlier names, until their importers have changed.
-Listing = PointListing

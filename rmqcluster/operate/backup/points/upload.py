@@ -132,7 +132,3 @@ class Upload:
             self.storage.put(stored.name, data)
         self.uploaded_bytes += len(data)
         return stored
-
-
-# Earlier names, until their importers have changed.
-Overtaken = PointOvertaken

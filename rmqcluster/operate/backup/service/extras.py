@@ -6,7 +6,7 @@ from pathlib import Path
 from rmqcluster.base.amounts import quantity
 from rmqcluster.cluster.core.points import Gap, GapKind
 from rmqcluster.deploy.backups.keys import AGE_HEADER
-from rmqcluster.operate.backup.points.blob import Blob
+from rmqcluster.operate.backup.blob import Blob
 from rmqcluster.operate.backup.points.draft import Draft
 from rmqcluster.operate.backup.points.tasks import HeldTasks
 from rmqcluster.operate.backup.service.rules import detail

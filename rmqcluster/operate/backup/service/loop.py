@@ -11,9 +11,9 @@ from rmqcluster.cluster.core.points import RENEW_SECONDS, GapKind, LastPoint, Ob
 from rmqcluster.cluster.status.backups import gap_words, obstacle_words
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate.backup.points.bound import PointTooLarge
-from rmqcluster.operate.backup.points.objects import Damaged, ForeignRepository, NewerFormat
+from rmqcluster.operate.backup.points.objects import Damaged, ForeignRepository, NewerPointFormat
 from rmqcluster.operate.backup.points.storage import StorageFailed
-from rmqcluster.operate.backup.points.upload import Overtaken
+from rmqcluster.operate.backup.points.upload import PointOvertaken
 from rmqcluster.operate.backup.service.access import BrokerAccess
 from rmqcluster.operate.backup.service.maker import Made, Obstructed, PointMaker
 from rmqcluster.operate.backup.service.rules import detail
@@ -24,7 +24,7 @@ POLL_SECONDS = 10.0  # between a standby's looks at the record
 RETRY_SECONDS = 10.0  # after a failure that has cost little
 YIELD_SECONDS = 180.0  # After failing at the destination for so long, an instance lets another host try.
 REST_SECONDS = 1.0  # after a point that has taken longer than the interval
-_OF_THE_DESTINATION = (StorageFailed, Damaged, NewerFormat, Overtaken, PointTooLarge)
+_OF_THE_DESTINATION = (StorageFailed, Damaged, NewerPointFormat, PointOvertaken, PointTooLarge)
 _LACKING_MESSAGES = (GapKind.SERIES, GapKind.TOO_LARGE, GapKind.UNREADABLE)
 
 log = logging.getLogger("backup")

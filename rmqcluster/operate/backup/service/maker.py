@@ -23,7 +23,7 @@ from rmqcluster.operate.backup.message_saving import PROPERTIES_BYTES, scheduler
 from rmqcluster.operate.backup.points.draft import Draft
 from rmqcluster.operate.backup.points.opening import open_storage
 from rmqcluster.operate.backup.points.point import PointContents
-from rmqcluster.operate.backup.points.repository import Listing
+from rmqcluster.operate.backup.points.repository import PointListing
 from rmqcluster.operate.backup.points.summary import Pin, PointSummary
 from rmqcluster.operate.backup.points.writer import Expired, PointWriter
 from rmqcluster.operate.backup.service import extras, rules
@@ -159,7 +159,7 @@ class PointMaker:
         contents: PointContents,
         held: Sequence[HeldQueue],
         losses: Sequence[QueueLoss],
-        listing: Listing,
+        listing: PointListing,
     ) -> tuple[list[Pin], set[int]]:
         """Return the new pins, and the earlier points that have what this one lacks."""
         points = listing.points
@@ -171,7 +171,7 @@ class PointMaker:
         pins = [pin for mishap in mishaps for pin in rules.pins(mishap, points, history)]
         return pins, rules.kept(contents.gaps, unsaved, points, history)
 
-    def _history(self, queues: Collection[QueueName], numbers: Collection[int], listing: Listing) -> rules.History:
+    def _history(self, queues: Collection[QueueName], numbers: Collection[int], listing: PointListing) -> rules.History:
         if not queues:
             return {}
         findings = {number: found for number, found in listing.findings.items() if number in numbers}

@@ -8,14 +8,14 @@ from pathlib import Path
 from rmqcluster.base.config import backup_service, table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups.destination import Destination, DirectoryDestination, configured_destination
-from rmqcluster.deploy.backups.keys import Key, parse_keys
+from rmqcluster.deploy.backups.keys import BackupKey, parse_keys
 from rmqcluster.errors import ConfigurationError
 
 
 @dataclass(frozen=True, slots=True)
 class BackupServiceSettings:
     host: str
-    key: Key
+    key: BackupKey
     every_seconds: float
     destination: Destination
     local_limit_bytes: int | None = None  # None unless the destination is this host's local volume

@@ -10,7 +10,7 @@ import pytest
 from rmqcluster.cli.local.plain_hosts import PlainHosts
 from rmqcluster.cli.maintain import wanted_backup
 from rmqcluster.cluster.core.points import Gap, GapKind
-from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.errors import CommandFailed, ExitCode
 from rmqcluster.operate.backup import message_restoring
 from rmqcluster.operate.backup.contents import Inventory, Replicated
@@ -34,7 +34,7 @@ class ShopWithPoints(Shop):
         self.storages = [MemoryStorage(), MemoryStorage()]
         self.writers = [PointWriter(storage, KEY) for storage in self.storages]
         self.indexes = {}
-        monkeypatch.setattr(PlainHosts, "backup_keys", lambda _: Keys(KEY))
+        monkeypatch.setattr(PlainHosts, "backup_keys", lambda _: BackupKeys(KEY))
         monkeypatch.setattr(PlainHosts, "point_storages", lambda _: self.storages)
         monkeypatch.setattr(wanted_backup, "datetime", SimpleNamespace(now=lambda _: self.now))
 
@@ -199,7 +199,7 @@ def test_a_whole_restore_takes_an_emptied_cluster_only_by_its_exact_time(broker,
     for words in ((), ("--at", "10:31")):
         code, said = run("restore", *words, "--yes")
         assert (code, "restore --at 2026-03-02T10:30:00+01:00" in said, broker.imports) == (1, True, [])
-    (key_file := tmp_path / "my key").write_text(Keys(KEY).as_text())
+    (key_file := tmp_path / "my key").write_text(BackupKeys(KEY).as_text())
     assert f"10:30:00+01:00 --key '{key_file}'" in run("restore", "--key", str(key_file))[1]
     assert run("restore", "--at", "10:31:00", "--plan")[0] == 0
     assert (run("restore", "--at", "10:30", "--yes")[0], len(queues.messages["orders"])) == (0, 1050)

@@ -4,7 +4,7 @@ import pytest
 
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.destination import DirectoryDestination
-from rmqcluster.deploy.backups.keys import Keys
+from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.rollout.model import RolloutPlan
 from rmqcluster.operate.backup.points import destination_check
@@ -12,7 +12,7 @@ from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
 from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.support.points import add_point
 
-KEYS = Keys.generate()
+KEYS = BackupKeys.generate()
 
 
 def checked(path, *, is_key_new=False, **facts):
@@ -38,7 +38,7 @@ def test_a_destination_that_takes_no_object_is_refused_unless_the_cluster_has_to
 
 @pytest.mark.parametrize("is_stopped", [False, True])
 def test_no_key_is_made_beside_the_points_of_another(tmp_path, is_stopped):
-    add_point(PointWriter(DirectoryStorage(tmp_path), Keys.generate().points), {"orders": {}})
+    add_point(PointWriter(DirectoryStorage(tmp_path), BackupKeys.generate().points), {"orders": {}})
 
     assert "were written with another key" in checked(tmp_path, is_key_new=True, is_stopped=is_stopped).refusals[0]
 

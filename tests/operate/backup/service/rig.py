@@ -8,7 +8,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.queues.purges import LossKind, QueueLoss
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.deploy.backups.destination import DirectoryDestination
-from rmqcluster.deploy.backups.keys import Key
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, SavedPart
@@ -28,7 +28,7 @@ class World:
 
     def __init__(self, directory, monkeypatch):
         self.now = 0.0
-        self.settings = BackupServiceSettings("a", Key.generate(), EVERY_SECONDS, DirectoryDestination(directory))
+        self.settings = BackupServiceSettings("a", BackupKey.generate(), EVERY_SECONDS, DirectoryDestination(directory))
         self.repository = Repository(DirectoryStorage(directory), self.settings.key)
         self.parameters = {"rmqcluster": {"cluster_id": "shop"}}
         self.queues = {"orders": 3}

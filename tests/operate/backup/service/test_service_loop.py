@@ -5,7 +5,7 @@ import pytest
 from rmqcluster.cluster.core.points import GapKind, ObstacleKind
 from rmqcluster.cluster.core.queues.helpers import JOURNAL, PREFIX
 from rmqcluster.deploy.backups.destination import DirectoryDestination
-from rmqcluster.deploy.backups.keys import Key, Keys
+from rmqcluster.deploy.backups.keys import BackupKey, BackupKeys
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.backup.archive import Dumped
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER
@@ -148,7 +148,7 @@ def test_points_with_another_key_are_left_alone(world):
     world.run(MINUTE)
     before = files(world)
     del world.due[first]
-    world.start(key=Key.generate())
+    world.start(key=BackupKey.generate())
     world.run(MINUTE)
     assert (files(world), world.record.obstacle.kind) == (before, ObstacleKind.FOREIGN)
 
@@ -281,7 +281,7 @@ def test_a_fault_of_our_own_ends_nothing_and_is_logged_once(world, caplog):
 
 
 def test_the_service_refuses_to_run_without_its_key_or_with_the_directorys():
-    keys = Keys.generate()
+    keys = BackupKeys.generate()
     for environ in ({}, {"BACKUP_IDENTITY": keys.as_text()}):
         with pytest.raises(ConfigurationError, match="BACKUP_IDENTITY") as refusal:
             read_settings(environ)

@@ -12,7 +12,7 @@ import pytest
 
 from rmqcluster.cluster.core.points import POINTS_PARAMETER, ObstacleKind
 from rmqcluster.cluster.store import codec, fields
-from rmqcluster.deploy.backups.keys import Key, find_keys
+from rmqcluster.deploy.backups.keys import BackupKey, find_keys
 from rmqcluster.deploy.demo import backups, proc
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
@@ -25,7 +25,7 @@ from tests.support.storage_servers import s3_server, small_disk
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(900)]
 
-KEY = Key.generate()
+KEY = BackupKey.generate()
 MIB = 2**20
 KILLS = 8
 

@@ -1,3 +1,0 @@
-"""Has moved to `operate/backup/blob.py`."""
-
-from rmqcluster.operate.backup.blob import Blob as Blob
