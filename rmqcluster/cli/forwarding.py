@@ -30,7 +30,7 @@ class TextOrFile(click.types.StringParamType):
     """A click type for a value that is either text or `@FILE`. It tells `command_line` to send that file along."""
 
 
-class Moment(click.types.StringParamType):
+class TypedTime(click.types.StringParamType):
     """A click type for what `parse_moment` reads. `command_line` passes it on in UTC, since the zone is this host's."""
 
     name = "time"
@@ -80,7 +80,7 @@ def _words(parameter: click.Parameter, value: object, prefix: str) -> Iterator["
             yield _sent(text, prefix)
         elif isinstance(parameter.type, TextOrFile) and text.startswith("@"):
             yield _sent(text[1:], f"{prefix}@")
-        elif isinstance(parameter.type, Moment):
+        elif isinstance(parameter.type, TypedTime):
             yield prefix + parse_moment(text, datetime.now(UTC)).isoformat()
         else:
             yield prefix + text

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from rmqcluster.cluster.core.history_days import as_kept, in_order
 from rmqcluster.cluster.core.records import Event
-from rmqcluster.cluster.store.history import History
+from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.cluster.store.history_exchange import HistoryFetcher
 from rmqcluster.cluster.store.keys import EVENTS_KEPT
 from rmqcluster.errors import StoreUnavailable
@@ -32,7 +32,7 @@ def read_history(session: Session) -> HistoryReading:
         addresses = [said.http for said in session.store.snapshot().announcements.values() if said.http]
     except StoreUnavailable as error:
         trouble = error
-    history = History()
+    history = EventHistory()
     fetcher = HistoryFetcher(history, session.settings)
     with ThreadPoolExecutor(ADDRESSES_MAX) as pool:
         answers = list(pool.map(fetcher.fetch, sorted(addresses or session.supervisors)[:ADDRESSES_MAX]))

@@ -9,7 +9,7 @@ from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.records import Event, Snapshot
 from rmqcluster.cluster.store import history_exchange
-from rmqcluster.cluster.store.history import History
+from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.supervisor.api.answers import Answer, Request
 from rmqcluster.supervisor.api.lookups import UPTIMES, lookups
 from rmqcluster.supervisor.api.server import ApiServer
@@ -45,7 +45,7 @@ class ServedMember:
         self.report = quiet()
         self.online = sorted(ALL)  # whose replicas run, by the broker's statistics, which lag behind
         self.queue_count = QUEUES
-        self.history = History()
+        self.history = EventHistory()
         self.start()
         self.settings = replace(self.settings, http_port=self.server.port)
         self.finish_starting()

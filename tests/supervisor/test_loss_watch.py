@@ -12,7 +12,7 @@ from rmqcluster.cluster.core.points import LastPoint, PointsRecord
 from rmqcluster.cluster.core.queues.purges import LossKind
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.risks import BackupFacts
-from rmqcluster.cluster.store.history import History
+from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.supervisor.notify.messages import Origin
 from rmqcluster.supervisor.notify.outbox import Outbox
 from rmqcluster.supervisor.run.loss_watch import LossWatch
@@ -26,7 +26,7 @@ class Rig:
     def __init__(self, monkeypatch):
         self.now, self.losses, self.sent = 0.0, [], []
         self.observation = serving()
-        self.history = History(lambda: EVENING + self.now)
+        self.history = EventHistory(lambda: EVENING + self.now)
         self.start = Mock()
         monkeypatch.setattr(purge_detector, "start", self.start)
         monkeypatch.setattr(purge_detector, "losses_since", lambda _, serial: (self.losses[serial:], len(self.losses)))

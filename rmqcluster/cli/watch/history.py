@@ -9,7 +9,7 @@ import click
 
 from rmqcluster.base.commands import Here, from_member
 from rmqcluster.base.retry import Retry, changes
-from rmqcluster.cli.forwarding import Moment
+from rmqcluster.cli.forwarding import TypedTime
 from rmqcluster.cli.session import Session, command_options
 from rmqcluster.cli.terminal import echo, echo_json
 from rmqcluster.cluster.core.history_days import identity
@@ -32,7 +32,9 @@ INCIDENTS_SHOWN = 30
 @click.command()
 @click.option("--follow", is_flag=True, help="Print each new event until Ctrl-C.")
 @click.option(
-    "--since", type=Moment(), help=f"Begin at this time, such as 22:00 or 12h, and not {INCIDENTS_SHOWN} incidents ago."
+    "--since",
+    type=TypedTime(),
+    help=f"Begin at this time, such as 22:00 or 12h, and not {INCIDENTS_SHOWN} incidents ago.",
 )
 @click.option(
     "--count",

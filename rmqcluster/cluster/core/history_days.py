@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from zlib import crc32
+from hashlib import sha256
 
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
@@ -80,7 +80,7 @@ def _topic(event: Event, starters: dict[str, str]) -> str:
     if event.operation in starters:
         return f"{starters[event.operation].partition(' pid ')[0]} operations"
     if event.code in LOSS_CODES and event.losses:
-        return f"{event.code} {crc32(event.losses[0].account.encode()):08x}"  # the topic is shown without a login
+        return f"{event.code} {_digest(event.losses[0].account):08x}"  # the topic is shown without a login
     if event.kind in _RESTART_KINDS or event.code in (Code.SERVES, Code.AWAY, Code.LOST):
         return f"{subject_of(event)} {COMINGS_AND_GOINGS}"
     return f"{event.actor.partition(' pid ')[0]} {event.kind}"
@@ -91,6 +91,10 @@ def _marker(topic: str, dropped: Sequence[Event]) -> Event:
     first_at = min(event.at for event in dropped)
     last_at = max(number_in(event, 1) if event.code == Code.OMITTED else math.ceil(event.at) for event in dropped)
     values = (topic, f"{last_at:.0f}")
-    key = f"{round(1000 * first_at)}-{crc32(' '.join(values).encode())}"
+    key = f"{round(1000 * first_at)}-{_digest(' '.join(values))}"
     text = f"repeated events are left out until {datetime.fromtimestamp(last_at, UTC):%H:%M:%SZ}: {topic}"
     return Event("history", "omitted", text, at=first_at, id=key, code=Code.OMITTED, values=values, key=key)
+
+
+def _digest(text: str) -> int:
+    return int.from_bytes(sha256(text.encode()).digest()[:4])

@@ -32,7 +32,7 @@ AHEAD_SECONDS = 86400.0  # an event from further in the future is refused, since
 INCIDENTS_SECONDS = 10.0  # how long the incidents are reused while no event arrives
 
 
-class History:
+class EventHistory:
     """The events of the last days. Any thread may use it.
 
     `keep` and `add` only queue their events, and take no lock, so the supervisor's loop never waits for a reader.
@@ -124,9 +124,9 @@ class History:
 
 
 class HistoryFiles:
-    """The files of a `History`, in a directory whose parent has to exist. Only one thread at a time uses them."""
+    """The files of an `EventHistory`, in a directory whose parent has to exist. Only one thread at a time uses them."""
 
-    def __init__(self, history: History, directory: Path) -> None:
+    def __init__(self, history: EventHistory, directory: Path) -> None:
         self._history = history
         self._directory = directory
         self._saved: dict[str, str] | None = None  # the digest of each file; None until they have been read
@@ -149,7 +149,7 @@ class HistoryFiles:
 
     def _load(self) -> dict[str, str]:
         """Add the events in the files to the history, and return the files' digests."""
-        on_disk = History()
+        on_disk = EventHistory()
         days = [path.stem for path in self._directory.glob("*.jsonl") if DAY.fullmatch(path.stem)]
         for day in days:
             with self._path(day).open(encoding="ascii", errors="replace") as file:

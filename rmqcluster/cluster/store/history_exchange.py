@@ -15,13 +15,13 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.cluster.core.history_days import DAY_BYTES_MAX, DAYS_KEPT, DAYS_PATH
 from rmqcluster.cluster.store import kept_events
-from rmqcluster.cluster.store.history import DAY, History
+from rmqcluster.cluster.store.history import DAY, EventHistory
 
 ANSWER_SECONDS = 3.0
 ANSWER_BYTES_MAX = 4 * DAY_BYTES_MAX  # leaves room for JSON's escapes
 
 
-def answer(history: History, settings: Settings, day: str, nonce: str, names_clients: bool) -> dict[str, str]:
+def answer(history: EventHistory, settings: Settings, day: str, nonce: str, names_clients: bool) -> dict[str, str]:
     """Return the document for a request to DAYS_PATH. Without `names_clients` it has no accounts, and no signature."""
     if day:
         events = history.events_of(day)
@@ -39,7 +39,7 @@ def answer(history: History, settings: Settings, day: str, nonce: str, names_cli
 class HistoryFetcher:
     """Adds to `history` what other members have. Without the Erlang cookie, their answers are not verified."""
 
-    def __init__(self, history: History, settings: Settings) -> None:
+    def __init__(self, history: EventHistory, settings: Settings) -> None:
         self._history = history
         self._settings = settings
         # By address and day: the digest that was last fetched. Thinned days differ between members for good.

@@ -1,7 +1,7 @@
 """The handlers of the routes that serve the lasting history, and the shapes of their documents."""
 
-import time
 from collections.abc import Sequence
+from datetime import UTC, datetime
 
 from rmqcluster.cluster.core.history_days import as_kept, in_order
 from rmqcluster.cluster.core.records import INNER_EVENT_FIELDS, Event
@@ -30,7 +30,7 @@ def newest_events(history: HistoryReader, from_redis: Sequence[Event]) -> Answer
 def incidents(context: Context) -> Answer:
     """Answer with the incidents, oldest first. They name clients' accounts only if the request has the token."""
     found = context.reach.history.incidents(names_clients=context.request.has_token)
-    recent = text.since(found, time.time() - 3600 * int(context.given.get("hours", HOURS_MAX)))
+    recent = text.since(found, datetime.now(UTC).timestamp() - 3600 * int(context.given.get("hours", HOURS_MAX)))
     return as_json([text.as_json(incident) for incident in recent])
 
 

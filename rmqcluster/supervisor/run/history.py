@@ -6,11 +6,12 @@ One thread writes the files, and another asks the peers. So the loop waits for n
 import threading
 import time
 from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.core.records import Snapshot
-from rmqcluster.cluster.store.history import History, HistoryFiles
+from rmqcluster.cluster.store.history import EventHistory, HistoryFiles
 from rmqcluster.cluster.store.history_exchange import HistoryFetcher
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.sightings import Sightings
@@ -27,7 +28,7 @@ class HistoryService:
     """One member's `history`, which is kept in `directory`."""
 
     def __init__(self, settings: Settings, directory: Path, journal: Journal) -> None:
-        self.history = History()
+        self.history = EventHistory()
         self._settings = settings
         self._journal = journal
         self._files = HistoryFiles(self.history, directory)
@@ -45,7 +46,7 @@ class HistoryService:
     def follow(self, snapshot: Snapshot) -> None:
         """Note what has changed with this tick, and where the peers are. This runs on the loop."""
         o = snapshot.observation
-        for event in self._sightings.events(o, snapshot.said, time.time()):
+        for event in self._sightings.events(o, snapshot.said, datetime.now(UTC).timestamp()):
             self.history.keep(event)
         announced = o.store.announcements if o.store is not None else {}
         members = o.disk.marker.members if o.disk.marker is not None else ()

@@ -21,7 +21,7 @@ from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.sightings import HAS_POINTS, LOSS_CODES, number_in
 from rmqcluster.cluster.core.versions import can_detect_purges
 from rmqcluster.cluster.status.incidents.losses import in_words
-from rmqcluster.cluster.store.history import History
+from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.ports import Clock
@@ -52,7 +52,7 @@ class LossWatch:
         self,
         snapshot: Callable[[], Snapshot | None],
         read_json: Callable[..., Any],
-        history: History,
+        history: EventHistory,
         submit: Callable[[Event], None],
         journal: Journal,
         clock: Clock,

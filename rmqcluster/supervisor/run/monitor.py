@@ -19,7 +19,7 @@ from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.history import EVENTS_READ
 from rmqcluster.cluster.status.model import DONT, Status
 from rmqcluster.cluster.status.warnings import gap_line, gaps, warning_lines
-from rmqcluster.cluster.store.history import History
+from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.cluster.store.history_exchange import HistoryFetcher
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ConfigurationError, StoreUnavailable
@@ -136,7 +136,7 @@ def run_monitor(settings: Settings, store: RedisStore, read: Read, *, http: bool
     follower = _Follower(read, store, HealthLog(journal), api)
     steppers = [Stepper("monitor", follower.step, journal)]
     if http:
-        api.history = history = History()  # only in memory, since the members keep it
+        api.history = history = EventHistory()  # only in memory, since the members keep it
         fetch = partial(follower.fetch_history, HistoryFetcher(history, settings))
         steppers.append(Stepper("history", fetch, journal))
     with Wakeup() as wakeup, api.listening() if http else nullcontext():

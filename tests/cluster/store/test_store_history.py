@@ -10,7 +10,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.history_days import DAY_BYTES_MAX, DAYS_KEPT
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.store import events as stream
-from rmqcluster.cluster.store.history import History, HistoryFiles
+from rmqcluster.cluster.store.history import EventHistory, HistoryFiles
 from tests.support.builders.history_builder import EVENING, all_serve, event, loss, loss_event, power_cut
 from tests.support.builders.rule_builder import A, B, C
 
@@ -19,7 +19,7 @@ COOKIE = Secret("cookie")
 
 
 def history_on(day=0):
-    return History(lambda: EVENING + DAY * day + 40_000)
+    return EventHistory(lambda: EVENING + DAY * day + 40_000)
 
 
 def through_redis(sent, at):

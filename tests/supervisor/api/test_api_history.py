@@ -8,7 +8,7 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.timed_http import TimedConnection, ask
-from rmqcluster.cluster.store.history import History
+from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.cluster.store.history_exchange import HistoryFetcher, answer
 from rmqcluster.supervisor.api.server import ApiServer
 from tests.support.builders.history_builder import all_serve, event, loss, loss_event, power_cut
@@ -22,7 +22,7 @@ EVENTS = [*all_serve(), *power_cut(100, B), loss_event(loss(200)), event(3 * 864
 
 @pytest.fixture
 def server():
-    history = History(lambda: EVENTS[-1].at)
+    history = EventHistory(lambda: EVENTS[-1].at)
     history.add(EVENTS)
     made = ApiServer(SETTINGS)
     made.serve_history(history, partial(answer, history, SETTINGS))
@@ -36,17 +36,17 @@ def get(server, path, **headers):
 
 
 def test_a_blank_member_gets_everything_and_then_only_the_list_of_days(server, monkeypatch):
-    blank = History(lambda: EVENTS[-1].at)
+    blank = EventHistory(lambda: EVENTS[-1].at)
     fetcher = HistoryFetcher(blank, SETTINGS)
     assert fetcher.fetch(f"127.0.0.1:{server.port}")
     assert blank.events() == EVENTS
 
-    monkeypatch.setattr(History, "events_of", None)
+    monkeypatch.setattr(EventHistory, "events_of", None)
     assert fetcher.fetch(f"127.0.0.1:{server.port}")
 
 
 def test_the_history_of_another_cluster_is_refused(server):
-    history = History()
+    history = EventHistory()
     assert not HistoryFetcher(history, replace(SETTINGS, cookie=Secret("another"))).fetch(f"127.0.0.1:{server.port}")
     assert history.events() == []
 

@@ -11,7 +11,7 @@ import pytest
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.workload.report import STALE_SECONDS, Gauge, WarningKind, WorkloadReport
 from rmqcluster.cluster.store import history_exchange
-from rmqcluster.cluster.store.history import History
+from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.supervisor.api import shapes
 from rmqcluster.supervisor.api.answers import Answer, Request
 from rmqcluster.supervisor.api.document import status_of
@@ -44,7 +44,7 @@ def read(path: str, report: WorkloadReport | None) -> str:
 def test_no_route_names_a_client_without_the_token(headers: dict[str, str]) -> None:
     """Each is read with the token first, at the same instant, so that a shared answer would be found."""
     server = ApiServer(settings(), lambda: snapshot(workload=troubled()), lambda: NOW)
-    history = History(lambda: EVENING)
+    history = EventHistory(lambda: EVENING)
     history.add([loss_event(loss(0, account=CLIENT.account))])
     server.serve_history(history, partial(history_exchange.answer, history, settings()))
     for path, route in ROUTES.items():

@@ -11,7 +11,7 @@ from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.sightings import CommandOutcome, number_in
 from rmqcluster.cluster.status.format import shown, utc
 from rmqcluster.cluster.status.incidents.absences import operation_in
-from rmqcluster.cluster.status.incidents.draft import Draft, member, sentence, who
+from rmqcluster.cluster.status.incidents.draft import IncidentDraft, member, sentence, who
 from rmqcluster.cluster.status.incidents.incident import IncidentKind
 
 ROLLOUTS = ("up", "scale", "restart", "rotate", "app")  # the commands that restart members in turn
@@ -21,11 +21,11 @@ _ENDS = ("done", "failed", "refused", "StartOver")
 _OUTCOMES = {CommandOutcome.DONE: "It finished.", CommandOutcome.INTERRUPTED: "It was interrupted."}
 
 
-def commands(events: Sequence[Event], now: float) -> list[Draft]:
+def commands(events: Sequence[Event], now: float) -> list[IncidentDraft]:
     """Return the commands, oldest first. A rollout that has not reported its end is known by its notes."""
     drafts = [_command(event) for event in events if event.code == Code.COMMAND and len(event.values) > 2]
     reported = [draft for draft in drafts if draft.is_rollout]
-    rollout: Draft | None = None  # the last one that has not reported its end
+    rollout: IncidentDraft | None = None  # the last one that has not reported its end
     for event in (event for event in events if event.code == Code.ROLLOUT):
         if owner := next((draft for draft in reversed(reported) if draft.covers(event.at)), None):
             owner.events += [event] if event.values else []
@@ -53,11 +53,11 @@ def commands(events: Sequence[Event], now: float) -> list[Draft]:
     return drafts
 
 
-def _rollout(began_at: float, title: str) -> Draft:
-    return Draft(IncidentKind.CHANGE, began_at, None, title, may_stop_members=True, is_rollout=True)
+def _rollout(began_at: float, title: str) -> IncidentDraft:
+    return IncidentDraft(IncidentKind.CHANGE, began_at, None, title, may_stop_members=True, is_rollout=True)
 
 
-def _command(end: Event) -> Draft:
+def _command(end: Event) -> IncidentDraft:
     command, outcome = end.values[:2]
     by = who(end.actor)
     what = "restarted the members in turn" if command == "restart" else f"ran `{shown(command, 60)}`"
@@ -73,9 +73,9 @@ def _command(end: Event) -> Draft:
     return draft
 
 
-def _advise_on_unfinished(rollouts: Sequence[Draft]) -> None:
+def _advise_on_unfinished(rollouts: Sequence[IncidentDraft]) -> None:
     """Say of each unfinished rollout that a later one has finished, or else how to continue the last."""
-    finished: Draft | None = None
+    finished: IncidentDraft | None = None
     for draft in reversed(rollouts):
         if not draft.is_unfinished:
             finished = draft if draft.ended_at is not None else finished
@@ -85,9 +85,9 @@ def _advise_on_unfinished(rollouts: Sequence[Draft]) -> None:
             draft.do = Advice("to see what is left of it: ", DeployCommand("up --plan"))
 
 
-def foundings(events: Sequence[Event]) -> Iterator[Draft]:
+def foundings(events: Sequence[Event]) -> Iterator[IncidentDraft]:
     """Yield each founding of the cluster, with all attempts that led to it."""
-    draft: Draft | None = None
+    draft: IncidentDraft | None = None
     for event in events:
         if event.kind in ("ClaimFounding", "CommitFounding"):
             if draft is None or draft.ended_at is not None:
@@ -98,7 +98,7 @@ def foundings(events: Sequence[Event]) -> Iterator[Draft]:
                 draft.ended_at = event.at
 
 
-def operations(events: Sequence[Event]) -> Iterator[Draft]:
+def operations(events: Sequence[Event]) -> Iterator[IncidentDraft]:
     """Yield each operation. One that a member has begun by itself is a notice."""
     by_id = defaultdict[str, list[Event]](list)
     for event in events:
@@ -116,16 +116,16 @@ def operations(events: Sequence[Event]) -> Iterator[Draft]:
         yield draft
 
 
-def _operation(start: Event, events: Sequence[Event]) -> Draft:
+def _operation(start: Event, events: Sequence[Event]) -> IncidentDraft:
     kind, subject = operation_in(start)
     if is_node_name(start.actor.removeprefix("monitor ")):  # the lease holder signs its requests so
         words = next((row.words for known, row in KINDS.items() if known == kind), shown(kind, 60))
         title = f"Automatically, {words}" + (f" ({member(subject)})" if subject else "")
-        draft = Draft(IncidentKind.NOTICE, start.at, None, title, list(events))
+        draft = IncidentDraft(IncidentKind.NOTICE, start.at, None, title, list(events))
     else:
         by = who(start.actor)
         command = f"{shown(kind, 60)} {member(subject)}".rstrip()
-        draft = Draft(IncidentKind.CHANGE, start.at, None, f"{by} ran `{command}`", list(events), by=by)
+        draft = IncidentDraft(IncidentKind.CHANGE, start.at, None, f"{by} ran `{command}`", list(events), by=by)
         draft.may_stop_members = kind in _STOPPING
     if end := next((event for event in reversed(events) if event.kind in _ENDS), None):
         draft.ended_at = max(end.at, start.at)
@@ -137,6 +137,6 @@ def _operation(start: Event, events: Sequence[Event]) -> Draft:
     return draft
 
 
-def is_part_of(operation: Draft, command: Draft) -> bool:
+def is_part_of(operation: IncidentDraft, command: IncidentDraft) -> bool:
     """Tell whether a command has requested an operation. A rollout may do so under another user's name."""
     return command.covers(operation.began_at, 0.0) and (command.is_rollout or command.by == operation.by)

@@ -7,7 +7,7 @@ from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.sightings import AbsenceCause
 from rmqcluster.cluster.status.format import duration, shown
 from rmqcluster.cluster.status.incidents.absences import Period, total_seconds
-from rmqcluster.cluster.status.incidents.draft import NOT_AFFECTED, Draft, members
+from rmqcluster.cluster.status.incidents.draft import NOT_AFFECTED, IncidentDraft, members
 from rmqcluster.cluster.status.incidents.incident import IncidentKind
 
 ALARMS_APART_SECONDS = 600.0  # an alarm that returns within this time continues its incident
@@ -15,12 +15,12 @@ REDIS_APART_SECONDS = 60.0  # the same for Redis, whose contents are also rebuil
 _REBUILT = "The members rebuilt its contents from the brokers."
 
 
-def alarms(events: Sequence[Event], now: float) -> Iterator[Draft]:
+def alarms(events: Sequence[Event], now: float) -> Iterator[IncidentDraft]:
     """Yield an incident for each series of resource alarms."""
-    series: list[tuple[Draft, list[Period]]] = []
+    series: list[tuple[IncidentDraft, list[Period]]] = []
     for event in (event for event in events if event.code == Code.ALARMS):
         if event.values and not (series and series[-1][0].covers(event.at, ALARMS_APART_SECONDS)):
-            series.append((Draft(IncidentKind.ALARM, event.at, event.at), []))
+            series.append((IncidentDraft(IncidentKind.ALARM, event.at, event.at), []))
         if not series:
             continue
         draft, periods = series[-1]
@@ -44,14 +44,14 @@ def alarms(events: Sequence[Event], now: float) -> Iterator[Draft]:
         yield draft
 
 
-def redis_troubles(events: Sequence[Event]) -> list[Draft]:
+def redis_troubles(events: Sequence[Event]) -> list[IncidentDraft]:
     """Return an incident for each time that members could not use Redis, or that it lost its contents."""
-    drafts: list[Draft] = []
+    drafts: list[IncidentDraft] = []
     waiting: set[str] = set()  # the members that have not said yet that Redis is back
     for event in events:
         if event.code == Code.REDIS_AWAY or event.kind in ("RestoreRecord", "StartOver"):
             if not drafts or not drafts[-1].covers(event.at, REDIS_APART_SECONDS):
-                drafts.append(Draft(IncidentKind.REDIS, event.at, event.at, clients=NOT_AFFECTED))
+                drafts.append(IncidentDraft(IncidentKind.REDIS, event.at, event.at, clients=NOT_AFFECTED))
             waiting |= {event.actor} if event.code == Code.REDIS_AWAY else set()
             drafts[-1].events.append(event)
         elif (witness := _no_longer_waiting(event)) in waiting:
@@ -73,7 +73,7 @@ def _no_longer_waiting(event: Event) -> str:
     return event.values[0] if is_gone and event.values else ""
 
 
-def _describe_redis(draft: Draft) -> None:
+def _describe_redis(draft: IncidentDraft) -> None:
     kinds = {event.kind for event in draft.events}
     witnesses = {event.actor for event in draft.events if event.code == Code.REDIS_AWAY}
     loss = "went back to an older copy" if "StartOver" in kinds else "lost its contents"

@@ -14,7 +14,7 @@ NOT_AFFECTED = "Clients were not affected."
 
 
 @dataclass(slots=True, eq=False)
-class Draft:
+class IncidentDraft:
     """The fields of an `Incident` so far."""
 
     kind: IncidentKind

@@ -9,18 +9,18 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.sightings import HAS_POINTS, LOSS_CODES, number_in
 from rmqcluster.cluster.status.format import shown, utc
-from rmqcluster.cluster.status.incidents.draft import Draft
+from rmqcluster.cluster.status.incidents.draft import IncidentDraft
 from rmqcluster.cluster.status.incidents.incident import IncidentKind
 
 SERIES_SECONDS = 600.0  # an account's small losses are one incident while they follow each other this closely
 REDECLARED_SECONDS = 120.0  # a defined queue is declared again within this time
 
 
-def losses(events: Sequence[Event], *, names_clients: bool) -> list[Draft]:
+def losses(events: Sequence[Event], *, names_clients: bool) -> list[IncidentDraft]:
     """Return an incident for each large loss, and for each series of small ones."""
-    drafts: list[Draft] = []
-    series: dict[tuple[str, str], Draft] = {}
-    last_deletion: Draft | None = None
+    drafts: list[IncidentDraft] = []
+    series: dict[tuple[str, str], IncidentDraft] = {}
+    last_deletion: IncidentDraft | None = None
     for event in events:
         if event.code == Code.QUEUE_DELETED and last_deletion and last_deletion.covers(event.at, REDECLARED_SECONDS):
             last_deletion.events.append(event)
@@ -30,7 +30,7 @@ def losses(events: Sequence[Event], *, names_clients: bool) -> list[Draft]:
         source = (event.losses[0].kind, event.losses[0].account)
         draft = series.get(source) if event.code == Code.LOSS else None
         if draft is None or not draft.covers(event.at, SERIES_SECONDS):
-            drafts.append(draft := Draft(IncidentKind.LOSS, event.at, event.at, do=restoring(event)))
+            drafts.append(draft := IncidentDraft(IncidentKind.LOSS, event.at, event.at, do=restoring(event)))
             draft.by = shown(event.losses[0].account, 120) if names_clients else ""
         if event.code == Code.LOSS:
             series[source] = draft

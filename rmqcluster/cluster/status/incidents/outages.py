@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from rmqcluster.cluster.core.sightings import AbsenceCause
 from rmqcluster.cluster.status.format import duration
 from rmqcluster.cluster.status.incidents.absences import AbsenceTrace, Period, overlap, total_seconds
-from rmqcluster.cluster.status.incidents.draft import Draft, member, members
+from rmqcluster.cluster.status.incidents.draft import IncidentDraft, member, members
 from rmqcluster.cluster.status.incidents.incident import IncidentKind
 
 FLAPPING_SECONDS = 600.0  # a member that fails again within this time continues its incident
@@ -18,12 +18,12 @@ _FAILURES = {
 }
 
 
-def place_absences(absences: Sequence[AbsenceTrace], changes: Sequence[Draft]) -> list[Draft]:
+def place_absences(absences: Sequence[AbsenceTrace], changes: Sequence[IncidentDraft]) -> list[IncidentDraft]:
     """Add each planned absence to the change that has caused it. Return new incidents for all other absences.
 
     Those that overlap are one incident, and so are the repeated failures of one member.
     """
-    drafts: list[Draft] = []
+    drafts: list[IncidentDraft] = []
     for absence in absences:
         causes = (change for change in reversed(changes) if change.may_stop_members and change.covers(absence.began_at))
         change = next(causes, None) if absence.is_planned else None
@@ -33,7 +33,7 @@ def place_absences(absences: Sequence[AbsenceTrace], changes: Sequence[Draft]) -
             draft = next((other for other in candidates if _overlaps(absence, other)), None)
         if draft is None:
             kind = IncidentKind.CHANGE if absence.is_planned else IncidentKind.OUTAGE
-            drafts.append(draft := Draft(kind, absence.began_at, absence.began_at))
+            drafts.append(draft := IncidentDraft(kind, absence.began_at, absence.began_at))
         draft.absences.append(absence)
         draft.events += absence.events
         if draft.ended_at is not None and draft not in changes:
@@ -43,13 +43,13 @@ def place_absences(absences: Sequence[AbsenceTrace], changes: Sequence[Draft]) -
     return drafts
 
 
-def _overlaps(absence: AbsenceTrace, draft: Draft) -> bool:
+def _overlaps(absence: AbsenceTrace, draft: IncidentDraft) -> bool:
     began_at, ended_at = absence.period
     # A member may note that it has no majority at the very moment at which it misses the others.
     return any(overlap((began_at, ended_at + 0.001), other.period) for other in draft.absences)
 
 
-def _continued_by(absence: AbsenceTrace, drafts: Sequence[Draft]) -> Draft | None:
+def _continued_by(absence: AbsenceTrace, drafts: Sequence[IncidentDraft]) -> IncidentDraft | None:
     for draft in reversed(drafts):
         if absence.is_planned != (draft.kind is IncidentKind.CHANGE):
             continue
@@ -63,7 +63,7 @@ def _continued_by(absence: AbsenceTrace, drafts: Sequence[Draft]) -> Draft | Non
     return None
 
 
-def _describe(draft: Draft) -> None:
+def _describe(draft: IncidentDraft) -> None:
     """Fill in the title and the ending of an incident that consists of absences."""
     own = [absence for absence in draft.absences if absence.cause is not AbsenceCause.MINORITY] or draft.absences
     nodes = {absence.node for absence in own}
@@ -107,7 +107,7 @@ def _ending(last: AbsenceTrace) -> str:
     return f"{name} came back without a restart."
 
 
-def describe_effect(draft: Draft, without_majority: Sequence[Period], now: float) -> None:
+def describe_effect(draft: IncidentDraft, without_majority: Sequence[Period], now: float) -> None:
     """Fill in how the absences of an incident have affected the clients."""
     absences = draft.absences
     periods = [absence.period for absence in absences]

@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.sightings import SIGHTINGS, subject_of
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.incidents import changes, conditions, outages
 from rmqcluster.cluster.status.incidents.absences import operation_in, trace_absences, without_majority
-from rmqcluster.cluster.status.incidents.draft import Draft, who
+from rmqcluster.cluster.status.incidents.draft import IncidentDraft, who
 from rmqcluster.cluster.status.incidents.incident import Absence, Incident, IncidentKind
 from rmqcluster.cluster.status.incidents.losses import losses
 
@@ -39,7 +39,7 @@ def read_incidents(events: Sequence[Event], now: float, *, names_clients: bool =
     for founding in list(changes.foundings(events)):
         _merge_or_add(founding, commands, [draft for draft in commands if draft.is_rollout])
     automatic = []
-    requested: list[Draft] = []
+    requested: list[IncidentDraft] = []
     for operation in changes.operations(events):
         if operation.kind is IncidentKind.NOTICE:
             automatic.append(operation)
@@ -64,7 +64,7 @@ def read_incidents(events: Sequence[Event], now: float, *, names_clients: bool =
     return sorted((_finished(draft, positions) for draft in (*drafts, *others)), key=lambda found: found.began_at)
 
 
-def _merge_or_add(draft: Draft, drafts: list[Draft], wholes: Sequence[Draft]) -> None:
+def _merge_or_add(draft: IncidentDraft, drafts: list[IncidentDraft], wholes: Sequence[IncidentDraft]) -> None:
     """Make `draft` a part of the last of `wholes` within which it lies, or else add it to `drafts`."""
     for whole in reversed(wholes):
         if whole.covers(draft.began_at):
@@ -73,21 +73,21 @@ def _merge_or_add(draft: Draft, drafts: list[Draft], wholes: Sequence[Draft]) ->
     drafts.append(draft)
 
 
-def _notice(event: Event) -> Draft:
+def _notice(event: Event) -> IncidentDraft:
     """Return the entry that an event would be on its own."""
     if is_node_name(event.actor) or event.kind in _ROUTINE:
         is_about_cluster = event.kind in ("warning", "cleared", "deleted", "link", "aside")
         title = shown(event.text) if is_about_cluster else f"{who(event.actor)}: {shown(event.text)}"
-        return Draft(IncidentKind.NOTICE, event.at, event.at, title, [event])
+        return IncidentDraft(IncidentKind.NOTICE, event.at, event.at, title, [event])
     by = who(event.actor)
     what = _COMMAND_WORDS.get(event.kind, f"ran `{shown(event.kind, 60)}`")
-    return Draft(IncidentKind.CHANGE, event.at, event.at, f"{by} {what}: {shown(event.text)}", [event], by=by)
+    return IncidentDraft(IncidentKind.CHANGE, event.at, event.at, f"{by} {what}: {shown(event.text)}", [event], by=by)
 
 
-def _unclaimed(drafts: Sequence[Draft], candidates: Sequence[Draft]) -> Iterator[Draft]:
+def _unclaimed(drafts: Sequence[IncidentDraft], candidates: Sequence[IncidentDraft]) -> Iterator[IncidentDraft]:
     """Add each candidate's events to the latest incident that covers it. Yield those that deserve their own entry."""
     waiting = sorted(drafts, key=lambda draft: draft.began_at, reverse=True)
-    begun: list[Draft] = []
+    begun: list[IncidentDraft] = []
     for candidate in sorted(candidates, key=lambda draft: draft.began_at):
         at = candidate.began_at
         while waiting and waiting[-1].began_at <= at + 0.5:
@@ -104,10 +104,10 @@ def _unclaimed(drafts: Sequence[Draft], candidates: Sequence[Draft]) -> Iterator
             yield candidate
 
 
-def _folded(notices: Iterator[Draft]) -> list[Draft]:
+def _folded(notices: Iterator[IncidentDraft]) -> list[IncidentDraft]:
     """Return the notices, with those that repeat an earlier one added to that. A warning's end is added to it too."""
     drafts = []
-    latest: dict[str, Draft] = {}
+    latest: dict[str, IncidentDraft] = {}
     for notice in notices:
         first = notice.events[0]
         has_cleared = first.kind == "cleared"
@@ -127,7 +127,7 @@ def _folded(notices: Iterator[Draft]) -> list[Draft]:
     return drafts
 
 
-def _finished(draft: Draft, positions: dict[int, int]) -> Incident:
+def _finished(draft: IncidentDraft, positions: dict[int, int]) -> Incident:
     """Return the incident with its details in order. Of several members' equal sightings, it keeps the first."""
     details: list[Event] = []
     last_sightings: dict[str, str] = {}
