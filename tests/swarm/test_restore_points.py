@@ -1,6 +1,7 @@
 """A stack as `init` writes it backs itself up, through a mistake, the loss of a host, and the loss of all."""
 
 import json
+import re
 import shutil
 import time
 from collections.abc import Mapping
@@ -110,6 +111,19 @@ def deploy(swarm: Swarm, directory: Path, key: Path, settings: Mapping[str, str]
     return CountedSite(urls, directory / "tls/fog/ca.pem")
 
 
+def restore_the_site(swarm: Swarm, terminal: Terminal, settings: Mapping[str, str], key: Path) -> None:
+    """There is no registry, so images that the command has built are loaded where it says, and it is typed again."""
+    place_workers(swarm)
+    variables = " ".join(f"{name}={value}" for name, value in settings.items() if name != "BACKUP_TO")
+    line = f"{variables} rmqcluster restore --from {settings['BACKUP_TO']} --key {key} --yes"
+    output = terminal.type(f"{line} || echo it has failed")
+    if loads := re.findall(r"(docker save .*) \| ssh (\w+) docker load", output):
+        for save, host in loads:
+            terminal.type(f"{save} | docker --host {swarm.host(host).docker_host} load")
+        output = terminal.type(line)
+    assert "it has failed" not in output
+
+
 def test_the_volumes_cover_a_mistake_until_there_is_a_destination(images: Images, tmp_path: Path) -> None:
     directory = tmp_path / "shop"
     with Swarm(3, images) as swarm, s3_server(tmp_path / "vault", swarm.bridge_address) as storage:
@@ -139,11 +153,8 @@ def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_p
     directory.mkdir()
 
     with Swarm(3, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
-        place_workers(swarm)
         terminal = Terminal(swarm.manager, directory)
-        login = {name: value for name, value in storage.settings.items() if name != "BACKUP_TO"}
-        variables = " ".join(f"{name}={value}" for name, value in (BUILDER | images.names | login).items())
-        terminal.type(f"{variables} rmqcluster restore --from s3://vault/shop --key {key} --yes")
+        restore_the_site(swarm, terminal, BUILDER | images.names | storage.settings, key)
 
         site.assert_restored([f"{host.address}:{PROXY_PORT}" for host in swarm.hosts], tmp_path)
         assert "Hello, Ada" in terminal.type(f"rmqcluster task wait {task}")
