@@ -16,6 +16,8 @@ from rmqcluster.deploy.backups import new_site, sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles, SavedFile
 from rmqcluster.deploy.backups.keys import BackupKeys, read_keys
 from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
+from rmqcluster.deploy.swarm.facts import Image
+from rmqcluster.deploy.swarm.project import directory
 from rmqcluster.errors import NotRunning, OperationRefused
 from rmqcluster.operate.backup import archive
 from rmqcluster.operate.backup.archive import Manifest
@@ -126,6 +128,26 @@ def test_a_backup_service_that_cannot_be_deployed_does_not_hold_up_the_restore(t
     lost_site._deploy(SimpleNamespace(up=up), RunOptions(yes=True))
 
     assert "warning: pip cannot download pyrage" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("is_first_attempt", "has_images", "steps"),
+    [(True, True, ["build", "up"]), (False, False, ["build", "up"]), (False, True, ["up"])],
+)
+def test_a_later_attempt_keeps_the_images_that_the_other_hosts_have_loaded(
+    tmp_path, monkeypatch, is_first_attempt, has_images, steps
+):
+    monkeypatch.chdir(tmp_path)
+    directory.copy(directory.names(), tmp_path)
+    Path(".env").touch()
+    engine = SimpleNamespace(image=lambda _: Image("sha256:1") if has_images else None, close=lambda: None)
+    monkeypatch.setattr(lost_site, "Engine", lambda _: engine)
+    done = []
+    deployment = SimpleNamespace(build=lambda: done.append("build"), up=lambda *_: done.append("up"))
+
+    lost_site._deploy(deployment, RunOptions(yes=True), is_first_attempt)
+
+    assert done == steps
 
 
 @pytest.mark.parametrize(("deployed", "is_refused"), [("shop", True), ("other", False)])

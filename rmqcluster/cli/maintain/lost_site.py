@@ -30,7 +30,8 @@ from rmqcluster.deploy.backups.keys import BackupKeys, ensure_keys
 from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
 from rmqcluster.deploy.hosts.new_site import over_ssh
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.deploy.swarm.project import gitignore
+from rmqcluster.deploy.swarm.images import names as image_names
+from rmqcluster.deploy.swarm.project import gitignore, wanted
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.backup.point_list import PointList
 from rmqcluster.operate.backup.site import BackupSite
@@ -47,12 +48,13 @@ def rebuild(found: FoundBackup, address: str | None, hosts: str | None, run: Run
         raise WrongArgument("a restore on blank hosts has no --json. Nothing was done")
     for line in found.source.lines:
         say(line)
-    if not Path(ENV).exists():
+    is_first_attempt = not Path(ENV).exists()
+    if is_first_attempt:
         _write_directory(found.source, found.keys, address, hosts, run)
     deployment = deployment_of(current_target())
     if not run.only_plan:
         began_at = time.monotonic()
-        _deploy(deployment, run)
+        _deploy(deployment, run, is_first_attempt)
         if found.points is not None:
             every_seconds = Reader({}, Path(ENV), lenient=True).value(table.BACKUP_EVERY)
             seconds = _seconds_to_watch(found.points.points[-1].at, every_seconds, time.monotonic() - began_at)
@@ -107,10 +109,13 @@ def _for_these_hosts(saved: ClusterFiles, hosts: str | None) -> ClusterFiles:
         return new_site.on_swarm(saved, {name for node in engine.nodes() for name in (node.name, node.id)})
 
 
-def _deploy(deployment: AnyDeployment, run: RunOptions) -> None:
-    """Build and start the cluster of this directory."""
+def _deploy(deployment: AnyDeployment, run: RunOptions, is_first_attempt: bool = True) -> None:
+    """Build and start the cluster of this directory.
+
+    A later attempt keeps the images: a new build may give them other ids than those that the other hosts have loaded.
+    """
     try:
-        if Path(COMPOSE).exists() and deployment.build():
+        if Path(COMPOSE).exists() and (is_first_attempt or _lacks_images()) and deployment.build():
             raise CommandFailed("the images were not built")
         code = deployment.up(PlanOptions(yes=run.yes, offers_correction=True), {})
     except BackupsNotDeployed as error:
@@ -134,6 +139,12 @@ def _list_again(deployment: AnyDeployment, found: FoundBackup, address: str | No
     assert found.points is not None
     with points_of(deployment, found.keys, address) as later:
         _check_source_is_lost(found.points, later)
+
+
+def _lacks_images() -> bool:
+    with closing(Engine(os.environ)) as engine:
+        _, missing = image_names.of_project(wanted.find(Path(), os.environ), engine.image)
+    return bool(missing)
 
 
 def _check_source_is_lost(before: PointList, after: PointList) -> None:
