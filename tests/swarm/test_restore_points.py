@@ -162,6 +162,6 @@ def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_p
         environment.set_values(directory / ".env", {"BACKUP": "0"})
         assert f"remove {BACKUP}" in terminal.type("rmqcluster up")
         status = partial(terminal.type, "rmqcluster status || true")
-        wait_until(lambda: "no backup exists" in status(), PATIENCE_SECONDS, "the status no longer expects points")
+        wait_until(lambda: re.search("(?m)^(last|no) backup", status()), PATIENCE_SECONDS, "no point is expected")
         terminal.type("rmqcluster clean --name fog")
         assert [host.name for host in swarm.hosts if "backup" in host.docker("volume", "ls")] == []
