@@ -5,9 +5,10 @@ from pathlib import Path
 
 from rmqcluster.base import atomic
 from rmqcluster.base.config import files
+from rmqcluster.base.hosting import Hosting
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.deploy.backups.cluster_files import ENV
-from rmqcluster.operate.targets.local import HostsTarget
+from rmqcluster.operate.session import Session
 
 MARK = Path(".restore-unfinished")
 
@@ -15,8 +16,9 @@ MARK = Path(".restore-unfinished")
 def is_blank(deployment: AnyDeployment) -> bool:
     """Tell whether neither this directory nor any setting names a cluster, or only the one being restored here."""
     target = deployment.target
-    if isinstance(target, HostsTarget):
-        return not (Path(ENV).exists() or target.session.settings.cookie or target.session.settings.accounts)
+    if target.hosting is Hosting.HOSTS:
+        settings = Session().settings
+        return not (Path(ENV).exists() or settings.cookie or settings.accounts)
     return MARK.exists() and not target.option
 
 

@@ -46,8 +46,9 @@ def run(place, capsys):
     return call
 
 
-def back_up(run, place, *more):
-    return run("backup", "b.zip", "--messages", "--vhost", place.vhost, "--only", "definitions", "--json", *more)
+def back_up(run, place, *more, code=0):
+    words = ("backup", "b.zip", "--messages", "--vhost", place.vhost, "--only", "definitions", "--json")
+    return run(*words, *more, code=code)
 
 
 def evaluate(place, expression, queue):
@@ -101,7 +102,7 @@ def test_consumers_get_the_same_bytes_from_the_restored_queue_and_stream(place, 
     place.mover.put("events", [*ODD[1:], *numbered(2500, 3000)])
     events = stream_deliveries(place, "events", 2502)
 
-    report = back_up(run, place)
+    report = back_up(run, place, code=1)  # for the classic queue's messages
 
     saved = {row["name"]: row["messages"] for row in report["saved_queues"]}
     assert saved == {"orders": 3, "twin": 3, "events": 2502, "bystander": 0}
@@ -193,7 +194,8 @@ def test_a_queue_with_messages_gets_more_only_when_asked_to(place, run):
 
 
 def test_an_interrupted_restore_continues(place, run, monkeypatch):
-    place.queue("orders", QUORUM, numbered(4000))
+    """Batches are written ahead of their confirms, so the queue needs more than are in flight at the interruption."""
+    place.queue("orders", QUORUM, numbered(7000))
     back_up(run, place)
     place.channel.queue_purge("orders")
 
@@ -204,14 +206,14 @@ def test_an_interrupted_restore_continues(place, run, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(BatchOperator, "progress", interrupt)
         assert "run the same command again" in run("restore", "b.zip", "--queue", "orders", code=1)
-    assert 2000 < place.count("orders") < 4000
+    assert 2000 < place.count("orders") < 7000
     again = run("restore", "b.zip", "--queue", "orders", "--start-over", "--add", "--plan", "--json")
-    assert again["messages"]["messages"] == 4000
+    assert again["messages"]["messages"] == 7000
     monkeypatch.setattr(message_progress, "REPORT_SECONDS", 0)
     output = run("restore", "b.zip", "--queue", "orders")
     assert "an interrupted restore" in output
     assert "\nrestored " in output
-    assert place.numbers("orders") == list(range(4000))
+    assert place.numbers("orders") == list(range(7000))
 
 
 AMQP_1_0 = """Sections = [{'v1_0.header', true, {ubyte, 6}, undefined, undefined, undefined},

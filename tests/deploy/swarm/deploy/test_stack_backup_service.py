@@ -10,6 +10,7 @@ from rmqcluster.cluster.core.points import SERVICE_REMOVED
 from rmqcluster.deploy.backups.keys import KEY_FILE
 from rmqcluster.deploy.swarm.facts import BACKUP
 from rmqcluster.deploy.swarm.project import environment
+from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.backup.points import destination_check
 from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
 from rmqcluster.operate.targets.stack import StackTarget
@@ -82,7 +83,11 @@ def test_a_destination_that_the_service_does_not_reach_fails_once_and_then_holds
 
 @pytest.mark.ci
 def test_the_brokers_learn_that_it_was_removed(swarm, run, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(StackTarget, "ask", lambda _, request: swarm.changes.append(request.argument))
+    def ask(_, request):
+        if isinstance(request, BackupRequest):
+            swarm.changes.append(request.argument)
+
+    monkeypatch.setattr(StackTarget, "ask", ask)
     set_values(BACKUP="1")
     run("up")
     set_values(BACKUP="0")

@@ -33,6 +33,7 @@ def typed(stack, monkeypatch, capsys):
     """Run a command line against the Swarm in memory, and return its exit code and all that it printed."""
     monkeypatch.setattr(stack_target, "Engine", lambda _: stack)
     monkeypatch.setattr(stack_target.StackTarget, "running_releases", lambda _: {"rabbitmq1": __version__})
+    monkeypatch.setattr(stack_target.StackTarget, "ask", lambda *_: {})  # for the history
     monkeypatch.setattr(stack, "networks", lambda _: [], raising=False)
     monkeypatch.setattr(acts, "is_there", lambda *_: bool(stack.there))
     monkeypatch.setattr(acts, "down", lambda *_: stack.changes.append("down"))
