@@ -125,6 +125,7 @@ class Demo(LocalDeployment[DemoTarget]):
             return changes.rotate(self.target.directory, names, options, everything=everything)
         with acts.exclusive(self.target.directory):
             changes.rotate(self.target.directory, names, options, everything=everything)
+        _settle(state.load(self.target.directory))  # A new password can stop shovels until the monitor repairs them.
         return _status()
 
     def app(self, application: AppOptions, *, yes: bool) -> int:
