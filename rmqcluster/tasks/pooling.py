@@ -9,7 +9,8 @@ A connection is *direct* if it has a PostgreSQL session to itself, and does not 
 
 import socket
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import psycopg
@@ -26,6 +27,9 @@ CONNECTIONS = 4  # the default size of a pool
 BUSY_SECONDS = 70.0
 SLICE_SECONDS_MIN = 0.05
 SLICE_SECONDS_MAX = 1.0
+# An attempt to connect that began before a call may have been refused just before the outage ended. It tells about
+# the call's own time only if it goes on for this long into it.
+OVERLAP_SECONDS = 3.0
 RELISTEN_SECONDS = 1.0  # the pause before the listener connects again
 CLOSE_SECONDS = 1.0  # how long closing a pool waits for work in progress
 # These name the pools' threads, and their connections in PostgreSQL's `application_name`.
@@ -58,7 +62,7 @@ class PoolState:
         # By connection. Other threads read this dict, so it is replaced and never changed in place.
         self._is_direct: dict[Any, bool] = {}
         self._failure: DatabaseUnavailable | None = None
-        self._failed_at = 0.0
+        self._failure_holds_until = 0.0  # Calls that began later wait for another attempt.
 
     def arguments(self, dial: Any) -> dict[str, Any]:
         """Return the arguments for a psycopg pool that opens its connections by calling `dial`.
@@ -74,10 +78,16 @@ class PoolState:
         self._is_direct = still_open | {connection: is_direct}
         self._failure = None
 
-    def failed(self, error: DatabaseUnavailable) -> None:
-        """Record that a connection could not be opened."""
-        self._failed_at = time.monotonic()
-        self._failure = error
+    @contextmanager
+    def attempt(self) -> Iterator[None]:
+        """Record the failure, if the block cannot open a connection."""
+        began_at = time.monotonic()
+        try:
+            yield
+        except DatabaseUnavailable as error:
+            self._failure_holds_until = max(began_at, time.monotonic() - OVERLAP_SECONDS)
+            self._failure = error
+            raise
 
     @property
     def can_listen(self) -> bool:
@@ -97,7 +107,7 @@ class PoolState:
             raise OperationRefused("the client for tasks was closed during this call")
         if (
             failure is not None
-            and self._failed_at >= began_at
+            and began_at <= self._failure_holds_until
             and all(connection.closed for connection in self._is_direct)
         ):
             raise DatabaseUnavailable(str(failure)) from failure.__cause__

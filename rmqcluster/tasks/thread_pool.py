@@ -114,11 +114,8 @@ class ThreadedPool:
         """Provide a new connection for the pool, and record whether that worked for the callers who wait."""
         if self._spare:
             return self._spare.pop()
-        try:
+        with self._state.attempt():
             connection, is_direct = self._open(pooling.NAME)
-        except DatabaseUnavailable as error:
-            self._state.failed(error)
-            raise
         self._state.opened(connection, is_direct)
         return connection
 
