@@ -114,7 +114,7 @@ class Demo(LocalDeployment[DemoTarget]):
             return changes.restart(self.target.directory, options)
         with acts.exclusive(self.target.directory):
             changes.restart(self.target.directory, options)
-        return _status()
+        return _settled_status(state.load(self.target.directory))
 
     def rotate(self, names: tuple[str, ...], options: PlanOptions, *, everything: bool) -> int:
         """Replace the demo's named secrets, or with `everything` all, print the status, and return its exit code.
@@ -125,8 +125,7 @@ class Demo(LocalDeployment[DemoTarget]):
             return changes.rotate(self.target.directory, names, options, everything=everything)
         with acts.exclusive(self.target.directory):
             changes.rotate(self.target.directory, names, options, everything=everything)
-        _settle(state.load(self.target.directory))  # A new password can stop shovels until the monitor repairs them.
-        return _status()
+        return _settled_status(state.load(self.target.directory))
 
     def app(self, application: AppOptions, *, yes: bool) -> int:
         app.run_app(application)
@@ -158,8 +157,7 @@ class Demo(LocalDeployment[DemoTarget]):
         """Start a member, wait until it is back in the cluster, and print the status."""
         with waiting_for("the member", say) as progress:
             demo_state = acts.start_or_await(self.target.directory, acts.node_number(node), progress)
-        _settle(demo_state)
-        _status()
+        _settled_status(demo_state)
 
     def logs(self, query: LogQuery) -> int:
         return logs.show(state.load(self.target.directory), query)
@@ -267,6 +265,15 @@ def _say_outcome(demo_state: DemoState) -> int:
     code = _status()
     say("")
     return int(ExitCode.OK) if code == ExitCode.DEGRADED and changes.has_only_full_queues(demo_state) else code
+
+
+def _settled_status(demo_state: DemoState) -> int:
+    """Print the status after members have started, and return its exit code.
+
+    A restart or a new password can stop shovels until the monitor repairs them, so the verdict has to wait for that.
+    """
+    _settle(demo_state)
+    return _status()
 
 
 def _status() -> int:

@@ -21,6 +21,7 @@ from rmqcluster.deploy.demo import change, node, platform, rabbitmq
 from rmqcluster.deploy.demo.platform import DemoPlatform
 from rmqcluster.deploy.rollout import loop
 from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
+from rmqcluster.errors import ExitCode
 from tests.deploy.demo.platform_rig import rig  # noqa: F401 - a fixture
 from tests.support.builders.flags_by_series import FLAGS
 from tests.support.printed_lines import closing
@@ -153,3 +154,13 @@ def test_down_keeps_the_data_of_the_demo(demo):
     assert run(["--demo", "down", "--yes"]) == 0
     assert not any(member.is_up for member in demo.demo.nodes)
     assert messages.read_text() == "kept"
+
+
+@pytest.mark.parametrize("command", [["restart"], ["rotate", "cookie"]], ids=" ".join)
+def test_the_verdict_after_a_change_awaits_the_monitors_repairs(demo, monkeypatch, command):
+    status = SimpleNamespace(exit_code=int(ExitCode.DEGRADED))
+    monkeypatch.setattr(demo_rollout, command[0], lambda *_, **__: 0)
+    monkeypatch.setattr(deployment, "_settle", lambda _: setattr(status, "exit_code", 0))
+    monkeypatch.setattr(deployment, "_status", lambda: status.exit_code)
+
+    assert run(["--demo", *command, "--yes"]) == 0
