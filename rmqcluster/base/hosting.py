@@ -2,6 +2,8 @@
 
 from enum import Enum, auto
 
+RELEASES = "/opt/rmqcluster-releases"  # where `up` installs rmqcluster on the hosts that it deploys
+
 
 class Hosting(Enum):
     """What runs the members, as far as the reader of some advice is concerned."""

@@ -196,5 +196,6 @@ def follow(
     `command` is what the operator can type to continue it after an interruption. The spinner shows "waiting for
     `what`".
     """
-    with recorded() if plan.steps else nullcontext(), waiting_for(what, say) as progress:
+    is_recorded = plan.steps or plan.follows_unfinished
+    with recorded(is_rollout=True) if is_recorded else nullcontext(), waiting_for(what, say) as progress:
         return Rollout(platform, plan, command, progress, while_waiting=while_waiting).run(yes=yes)

@@ -182,7 +182,7 @@ def applying(doing: str, *, err: bool) -> Iterator[Say]:
 
 
 @contextmanager
-def recorded() -> Iterator[None]:
+def recorded(*, is_rollout: bool = False) -> Iterator[None]:
     """Record in the cluster's history who ran this command, and how the block ended, which is what makes its change.
 
     An operation, such as a drain, records itself. If the cluster cannot be reached, the command goes unrecorded.
@@ -203,8 +203,9 @@ def recorded() -> Iterator[None]:
         context = click.get_current_context(silent=True)
         if context is not None and TARGET_KEY in context.meta:
             command = context.command_path.removeprefix(context.find_root().command_path).strip()
+            report = CommandReport(operator(), command, outcome, time.monotonic() - began_at, is_rollout)
             with suppress(RmqclusterError, OSError):
-                context.meta[TARGET_KEY].ask(CommandReport(operator(), command, outcome, time.monotonic() - began_at))
+                context.meta[TARGET_KEY].ask(report)
 
 
 def confirm(confirmation: Confirmation, options: RunOptions) -> None:

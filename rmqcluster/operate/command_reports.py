@@ -9,6 +9,7 @@ from typing import Any
 
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.core.sightings import IS_ROLLOUT
 from rmqcluster.operate.session import Session
 
 
@@ -20,11 +21,12 @@ class CommandReport:
     command: str
     outcome: str  # a `CommandOutcome`
     seconds: float  # how long it took. Its host's clock may differ from the cluster's, so no time is sent.
+    is_rollout: bool = False
 
 
 def record(session: Session, report: CommandReport, _operator: object) -> dict[str, Any]:
     """Write the report to Redis, from which the members take it. Raises StoreUnavailable."""
-    values = (report.command, report.outcome, f"{report.seconds:.1f}")
+    values = (report.command, report.outcome, f"{report.seconds:.1f}", IS_ROLLOUT if report.is_rollout else "")
     text = f"{report.command}: {report.outcome}"
     with closing(session.store):
         session.store.record_event(Event(report.by, "command", text, code=Code.COMMAND, values=values))

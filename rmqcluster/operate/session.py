@@ -5,7 +5,6 @@ import uuid
 from dataclasses import dataclass
 from functools import cached_property
 
-from rmqcluster.base.commands import DEMO, Command, DemoCommand
 from rmqcluster.base.config.host_settings import settings_file
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
@@ -56,19 +55,6 @@ class Session:
         peers = {node: own_address(node, address) for node, address in (marker.peers if marker else ())}
         own = {self.settings.node: f"127.0.0.1:{port}"}
         return {node: address for node, address in peers.items() if address} | own
-
-    @property
-    def start_commands(self) -> dict[str, Command]:
-        """The command that starts each stopped member of the demo, by node name. Other platforms restart their own.
-
-        If the demo's Redis or epmd is stopped too, it is the command that starts the whole demo.
-        """
-        if not self.demo:
-            return {}
-        demo = state.load(default_directory())
-        is_ready = demo.redis.is_up and demo.epmd.is_up
-        stopped = (node for node in demo.nodes if not node.is_up and node.number <= demo.size)
-        return {node.name: DemoCommand(f"start {node.number}") if is_ready else DEMO for node in stopped}
 
     @property
     def supervisors(self) -> dict[str, str]:

@@ -14,7 +14,6 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, TypeVar
 
-from rmqcluster.base.commands import DEMO, Advice
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.reader_key import reader_login
 from rmqcluster.base.config.settings import Settings
@@ -31,6 +30,7 @@ from rmqcluster.cluster.core.remarks import RemarkPart, read_hold
 from rmqcluster.cluster.core.risks import TlsState
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.core.workload.report import WorkloadReport
+from rmqcluster.cluster.status.demo_advice import StoppedParts, with_start_commands
 from rmqcluster.cluster.status.history import EVENTS_READ, read_past
 from rmqcluster.cluster.status.model import ProxyCount, Sources, Status
 from rmqcluster.cluster.status.summary import summarise
@@ -78,10 +78,16 @@ def read_status(
     if tasks or stack:
         health = as_deployed(tasks or read_tasks(session), session.settings.scheduler, sources.store)
         sources = replace(sources, tasks=health)
-    if session.demo and not state.load(default_directory()).redis.is_up:
-        sources = replace(sources, store_fix=Advice("start it: ", DEMO, written_for=sources.operator_shell))
+    if session.demo:
+        sources = with_start_commands(sources, _stopped_in_demo())
     sources = replace(sources, stopped_services=stopped_services, has_unloaded_project=has_unloaded_project)
-    return summarise(replace(sources, swarm_error=swarm_error, proxies=proxies, start_commands=session.start_commands))
+    return summarise(replace(sources, swarm_error=swarm_error, proxies=proxies))
+
+
+def _stopped_in_demo() -> StoppedParts:
+    demo = state.load(default_directory())
+    members = frozenset(node.name for node in demo.nodes if not node.is_up and node.number <= demo.size)
+    return StoppedParts(members, redis=not demo.redis.is_up, epmd=not demo.epmd.is_up)
 
 
 def read_tasks(session: Session) -> TaskHealth:

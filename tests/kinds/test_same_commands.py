@@ -30,8 +30,8 @@ release_on_a_stack = pytest.mark.parametrize(
 QUEUE = "orders"  # classic, and empty between tests
 STATUS_KEYS = (
     "backups change changed_by_hand clients cluster_id do epoch lacking link_faults master members next notifies "
-    "operation paused progress proxies reasons redis risks set_aside single_copies size tasks unchecked verdict "
-    "warnings warnings_omitted"
+    "operation paused progress proxies reasons redis risks set_aside single_copies size tasks unchecked "
+    "unfinished_rollout verdict warnings warnings_omitted"
 )
 # The keys of the JSON object, or of each row of a list.
 READING = {

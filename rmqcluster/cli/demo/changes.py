@@ -98,8 +98,8 @@ def _carry_out(platform: DemoPlatform, plan: RolloutPlan, options: PlanOptions, 
             return code
         plan = rollout.agree(plan, options)
         platform.commit()  # saves the wanted state, so that a later `up` continues the change
-        if plan.steps or plan.not_compared:
-            with ended_in_order(), recorded(), waiting_for("the members", say) as progress:
+        if plan.steps or plan.not_compared or plan.follows_unfinished:
+            with ended_in_order(), recorded(is_rollout=True), waiting_for("the members", say) as progress:
                 platform.say = progress
                 plan = Rollout(platform, plan, command, progress).run(yes=options.yes)
         platform.tidy()  # removes members beyond the wanted size, and records the end of any rotation

@@ -141,6 +141,7 @@ class Announcement:
     was_killed_before: bool | None = None  # as in `BrokerState`; None if unknown
     applications: str = ""  # the hashes of its other settings and its applications' accounts
     release: str = ""  # the version of rmqcluster that it runs; "" from 0.18.2 and before
+    unfinished_rollout: str | None = None  # lease holder only: describes the last rollout, if that stopped half-way
 
     @property
     def has_identity(self) -> bool:

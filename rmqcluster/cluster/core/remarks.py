@@ -123,7 +123,8 @@ class Code(StrEnum):
     QUEUE_DELETED = auto()  # queues of the definitions were missing, and are declared again
     LOSS = auto()  # purges or deletions; `values` hold their number, their messages, and the Unix time of the last
     LARGE_LOSS = auto()  # the same, but notified; a fourth value is "points" if restore points exist
-    COMMAND = auto()  # an operator's command has ended; `values` hold its name, its `CommandOutcome` and its seconds
+    # An operator's command has ended. `values` hold its name, its `CommandOutcome`, its seconds, and perhaps "rollout".
+    COMMAND = auto()
     OMITTED = auto()  # events were dropped from a full day; `values` hold their topic and the Unix time of the last
     # The *sightings*, which a member keeps in the history without writing them to Redis:
     SERVES = auto()  # `values` hold a member, and the cluster's size

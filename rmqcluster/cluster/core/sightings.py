@@ -12,6 +12,7 @@ from rmqcluster.cluster.core.remarks import Code
 SIGHTINGS = frozenset({Code.SERVES, Code.AWAY, Code.LEFT, Code.ALARMS, Code.REDIS_AWAY, Code.REDIS_BACK, Code.ROLLOUT})
 LOSS_CODES = frozenset({Code.LOSS, Code.LARGE_LOSS})
 HAS_POINTS = "points"  # the fourth value of a large loss that a restore point may undo
+IS_ROLLOUT = "rollout"  # the fourth value of a command that has carried out a rollout
 
 
 class AbsenceCause(StrEnum):

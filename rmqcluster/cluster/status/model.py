@@ -289,6 +289,7 @@ class Status:
     progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
     backups: BackupStatus | None = None
     notifies: bool | None = None  # whether notifications have a receiver
+    unfinished_rollout: str | None = None  # describes the last rollout, if that has stopped half-way
 
     @property
     def exit_code(self) -> ExitCode:
@@ -340,6 +341,7 @@ class Status:
             "backups": self.backups and asdict(self.backups),
             "risks": [{"kind": kind.value, "text": risk.text} for kind, risk in self.risks.items() if risk],
             "notifies": self.notifies,
+            "unfinished_rollout": self.unfinished_rollout,
         }
 
 

@@ -1,4 +1,4 @@
-"""Status checks for three planned states: a change by a rollout, an unfinished upgrade, and a pending adoption.
+"""Status checks for planned states: a rollout that runs or has stopped, an unfinished upgrade, and a pending adoption.
 
 A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
 next by itself, and what the operator should do. `summary.py` runs the checks.
@@ -12,6 +12,7 @@ from rmqcluster.cluster.core.differences import VERSIONS_DIFFER, by_node, differ
 from rmqcluster.cluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
 from rmqcluster.cluster.core.versions import KHEPRI, turned_off
 from rmqcluster.cluster.status.format import in_full, names, shown
+from rmqcluster.cluster.status.incidents.changes import FINISH_ROLLOUT
 from rmqcluster.cluster.status.picture import Note, Picture
 
 
@@ -30,6 +31,12 @@ def change(picture: Picture) -> Iterator[Note]:
             reason = f"{member.node} is out of service for this change: {member.state or 'state unknown'}"
             # A node that no broker lists, such as one that is being added, takes no redundancy away.
             yield Note(reason, harmless=member.node not in picture.listed)
+
+
+def unfinished(picture: Picture) -> Iterator[Note]:
+    """Report a rollout that has stopped half-way. Other checks report what it has left out of service."""
+    if picture.unfinished_rollout is not None:
+        yield Note(f"UNFINISHED {picture.unfinished_rollout}", do=FINISH_ROLLOUT, harmless=True, essential=True)
 
 
 def versions(picture: Picture) -> Iterator[Note]:

@@ -63,6 +63,12 @@ class Picture:
         return self.sources.store.change if self.sources.store else None
 
     @property
+    def unfinished_rollout(self) -> str | None:
+        """Since when which rollout has been unfinished, by the lease holder's history. None while a change runs."""
+        described = self.coordinator.unfinished_rollout if self.coordinator and self.change is None else None
+        return shown(described) if described else None
+
+    @property
     def is_adopting(self) -> bool:
         """Whether the cluster is waiting for the operator's consent to its adoption."""
         announced = self.sources.store.announcements if self.sources.store else {}

@@ -40,6 +40,7 @@ from rmqcluster.cluster.status.picture import Note, Picture, picture_of
 # The operator reads the notes in the order of these checks.
 CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
     notices.change,
+    notices.unfinished,
     notices.pending,
     operations.paused,
     overlay.notes,
@@ -193,6 +194,7 @@ def summarise(sources: Sources) -> Status:
         lacking=lacking(picture),
         not_whole=_not_whole(picture, verdict, problems),
         change=shown(picture.change.text) if picture.change else None,
+        unfinished_rollout=picture.unfinished_rollout,
         versions=frozenset(picture.versions.values()),
         pending_flags=picture.pending_flags,
         unconverted=picture.unconverted,

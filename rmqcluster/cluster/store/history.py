@@ -13,7 +13,7 @@ import secrets
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -62,11 +62,12 @@ class EventHistory:
         self._arrivals.extend([history_days.as_kept(event) for event in events if event.kind != UNSIGNED])
         self.on_arrival()
 
-    def events(self) -> list[Event]:
-        """Return all events, oldest first."""
+    def events(self, codes: Collection[str] = ()) -> list[Event]:
+        """Return all events, or those with one of these codes, oldest first."""
         with self._lock:
             self._take_arrivals()
-            return in_order(event for day in self._days.values() for event in day.values())
+            events = (event for day in self._days.values() for event in day.values())
+            return in_order(event for event in events if not codes or event.code in codes)
 
     def incidents(self, *, names_clients: bool) -> list[Incident]:
         """Return all incidents, oldest first. They name clients' accounts only with `names_clients`."""

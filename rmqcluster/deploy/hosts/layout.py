@@ -3,10 +3,12 @@
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
+from rmqcluster.base import hosting
+
 HOME = PurePosixPath("/etc/rmqcluster")
 RABBITMQ = PurePosixPath("/etc/rabbitmq")
 UNITS = PurePosixPath("/etc/systemd/system")
-RELEASES = PurePosixPath("/opt/rmqcluster-releases")
+RELEASES = PurePosixPath(hosting.RELEASES)
 LOCK = PurePosixPath("/run/rmqcluster-up.lock")
 PREVIOUS = HOME / "previous"  # the member's files before its last change
 CLUSTER_RECORD = HOME / "cluster.json"

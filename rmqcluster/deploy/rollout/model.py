@@ -327,11 +327,15 @@ class RolloutPlan:
     definitions: DefinitionsPlan | None = None
     not_compared: str = ""  # why it is unknown whether the definitions differ
     transient: tuple[TransientLoss, ...] = ()  # the losses that need consent
+    # The status shows an unfinished rollout, so this one has to record its end even if it has no steps.
+    follows_unfinished: bool = False
 
     def as_json(self) -> dict[str, object]:
         """Return the plan as `--json` prints it. A refused plan has no `steps`, `effects` or `afterwards` there."""
         plan = replace(self, steps=(), effects=(), afterwards=()) if self.refusals else self
-        return asdict(plan) | {"steps": [asdict(step) | {"consent": str(step.consent or "")} for step in plan.steps]}
+        document = asdict(plan)
+        del document["follows_unfinished"]
+        return document | {"steps": [asdict(step) | {"consent": str(step.consent or "")} for step in plan.steps]}
 
 
 class Platform(Protocol):

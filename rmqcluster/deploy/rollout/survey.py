@@ -67,6 +67,7 @@ class Survey:
     takes_applications: bool | None = False  # like `takes_definitions`, for the applications' accounts
     no_type_choice: str = ""  # warns of the members that do not choose the types of queues
     beside_alarms: str = ""  # while there is an alarm: what else is wrong, that the alarm does not explain
+    has_unfinished_rollout: bool = False  # the history has no end of the last one
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -115,6 +116,7 @@ def survey_of(sources: Sources) -> Survey:
         full_queues=next((in_full(note.what) for note in notes if note.kind is NoteKind.FULL), ""),
         no_type_choice=next((note.reason for note in type_choice_notes(picture)), ""),
         beside_alarms=_beside_alarms(sources, picture) if picture.alarms else "",
+        has_unfinished_rollout=bool(picture.coordinator and picture.coordinator.unfinished_rollout),
     )
 
 

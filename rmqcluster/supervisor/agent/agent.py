@@ -7,7 +7,7 @@ An `Agent` has no thread or clock of its own, and waits for no input. So the sam
 from collections.abc import Callable
 from dataclasses import replace
 
-from rmqcluster.cluster.core import evidence, repairs
+from rmqcluster.cluster.core import evidence, repairs, upkeep
 from rmqcluster.cluster.core.actions import ExitProcess
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.generations import while_running
@@ -88,6 +88,7 @@ class Agent:
         self.login_checks: Callable[[], tuple[LoginCheck, ...] | None] = lambda: None
         self.disk_health: Callable[[bool], DiskHealth | None] = lambda _is_broker_down: None
         self.follow_installation: Callable[[], str | None] = lambda: None
+        self.unfinished_rollout: Callable[[], str | None] = lambda: None
         self.file_watch: FileWatch | None = None
         self.link_watch: LinkWatch | None = None
         self.member_rules: tuple[Rule, ...] = MEMBER_RULES
@@ -278,6 +279,8 @@ class Agent:
         announcement = replace(announcement, logins=self.login_checks(), pending_version=self._pending_version)
         if copies := self._follow_copies(observation):
             announcement = replace(announcement, progress=(*announcement.progress, *copies))
+        if upkeep.holds_lease(observation):
+            announcement = replace(announcement, unfinished_rollout=self.unfinished_rollout())
         if announcement.inspected_seconds is not None:  # only a lease holder that has inspected the queues
             announcement = replace(
                 announcement,

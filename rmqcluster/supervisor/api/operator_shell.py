@@ -11,24 +11,30 @@ from pathlib import Path
 from rmqcluster.base.commands import Shell, shell_word
 from rmqcluster.base.config.container_setup import ContainerSetup, container_shell
 from rmqcluster.base.config.settings import Settings
-from rmqcluster.base.hosting import Hosting
+from rmqcluster.base.hosting import RELEASES, Hosting
 from rmqcluster.base.process.own_program import path_of_new_shell, program_words
 from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY, DEMO_DIRECTORY_VARIABLE, ClusterKind, cluster_kind_of
 
 ANYWHERE = "Type these where you run rmqcluster for this cluster."
+_PLACES = {
+    Hosting.SWARM: "Type these on a manager, in the stack's directory.",
+    Hosting.SSH: "Type these in the directory from which you deploy the cluster.",
+    Hosting.HOSTS: ANYWHERE,
+}
+_SOURCE = Path(__file__)  # it lies below RELEASES if `up` has deployed this member over ssh
 
 
 def shell_of(settings: Settings) -> Shell:
     """Return how a command has to be typed in order to reach this member's cluster.
 
-    A member of a stack does not know its stack's name, so its commands are written for the stack's directory.
+    A member does not know how the operator names its cluster, so its commands are written for the cluster's directory.
     """
     if settings.setup.is_plain:
         return container_shell(settings.setup, os.environ)
     kind = cluster_kind_of((settings.node, settings.host_id))
-    if kind is not ClusterKind.DEMO:
-        return Shell(hosting=Hosting.SWARM if kind is ClusterKind.SWARM else Hosting.HOSTS)
-    return _demo_shell(_demo_directory(settings))
+    if kind is ClusterKind.HOSTS:
+        return Shell(hosting=Hosting.SSH if _SOURCE.is_relative_to(RELEASES) else Hosting.HOSTS)
+    return Shell(hosting=Hosting.SWARM) if kind is ClusterKind.SWARM else _demo_shell(_demo_directory(settings))
 
 
 @functools.cache
@@ -46,11 +52,8 @@ def where_to_type(settings: Settings) -> str:
         return "Type those of rmqcluster in a member's container, through docker exec."
     if settings.setup.is_plain:
         return f"Type these on the Docker host of {settings.host}."
-    kind = cluster_kind_of((settings.node, settings.host_id))
-    if kind is ClusterKind.SWARM:
-        return "Type these on a manager, in the stack's directory."
-    if kind is ClusterKind.HOSTS:
-        return ANYWHERE
+    if (hosting := shell_of(settings).hosting) is not Hosting.DEMO:
+        return _PLACES[hosting]
     directory = _demo_directory(settings)
     if directory.name == DEFAULT_DEMO_DIRECTORY:
         return f"Type these in {directory.parent}."

@@ -80,6 +80,7 @@ STATUS = {
     "backups": BackupStatus | None,
     "risks": [{"kind": RiskKind, "text": str}],
     "notifies": bool | None,
+    "unfinished_rollout": str | None,
 }
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}
 CONFIG = dict[str, str | None]

@@ -11,13 +11,14 @@ from pathlib import Path
 
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.core.records import Snapshot
+from rmqcluster.cluster.status.incidents.changes import COMMAND_CODES, unfinished_rollout
 from rmqcluster.cluster.store.history import EventHistory, HistoryFiles
 from rmqcluster.cluster.store.history_exchange import HistoryFetcher
 from rmqcluster.supervisor.agent.journal import Journal
 from rmqcluster.supervisor.agent.sightings import Sightings
 from rmqcluster.supervisor.agent.threads import Stepper
 
-SAVE_RETRY_SECONDS = 30.0
+REVIEW_SECONDS = 10.0  # how often the history is looked at while no event arrives
 LAST_SAVE_SECONDS = 0.2  # how long an exit waits for the disk
 BUSY_SECONDS = 60.0  # for this long after an event, the peers are asked more often
 BUSY_FETCH_SECONDS = 3.0
@@ -29,6 +30,7 @@ class HistoryService:
 
     def __init__(self, settings: Settings, directory: Path, journal: Journal) -> None:
         self.history = EventHistory()
+        self.unfinished_rollout: str | None = None  # for the announcement, from which every status takes it
         self._settings = settings
         self._journal = journal
         self._files = HistoryFiles(self.history, directory)
@@ -38,7 +40,7 @@ class HistoryService:
         self._peers: dict[str, str] = {}  # the address of each one's supervisor
         self._is_unsaved = False
         self._arrived_at = time.monotonic()
-        self._writer = Stepper("history files", self._save, journal)
+        self._writer = Stepper("history files", self._review, journal)
         self._asker = Stepper("history of peers", self._fetch, journal)
         self.steppers = [self._writer, self._asker]
         self.history.on_arrival = self._on_arrival
@@ -70,7 +72,13 @@ class HistoryService:
         self._arrived_at = time.monotonic()
         self._writer.wake()
 
-    def _save(self) -> float:
+    def _review(self) -> float:
+        now = datetime.now(UTC).timestamp()
+        self.unfinished_rollout = unfinished_rollout(self.history.events(COMMAND_CODES), now)
+        self._save()
+        return REVIEW_SECONDS
+
+    def _save(self) -> None:
         try:
             with self._files_lock:
                 self._files.save()
@@ -80,7 +88,6 @@ class HistoryService:
             self._is_unsaved = True
         else:
             self._is_unsaved = False
-        return SAVE_RETRY_SECONDS
 
     def _fetch(self) -> float:
         for address in self._peers.values():

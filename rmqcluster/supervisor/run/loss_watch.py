@@ -119,8 +119,8 @@ class LossWatch:
     def _unreported(self, losses: Sequence[QueueLoss]) -> list[QueueLoss]:
         """Return those losses that no event in the history covers."""
         periods = defaultdict[tuple[str, ...], list[tuple[float, float]]](list)
-        for event in self._history.events():
-            if event.code in LOSS_CODES and event.losses:
+        for event in self._history.events(LOSS_CODES):
+            if event.losses:
                 periods[_source(event.losses[0])].append((event.at, number_in(event, 2)))
         return [loss for loss in losses if not any(first <= loss.at <= last for first, last in periods[_source(loss)])]
 

@@ -337,6 +337,7 @@ def _history(site: Site, agent: Agent, ctl: Ctl, worker: StoreWorker) -> History
     """Create the lasting history, with the thread that adds the purges and deletions of queues to it."""
     service = HistoryService(site.settings, site.volume.state_dir / "history", site.journal)
     worker.keep = service.history.keep
+    agent.unfinished_rollout = lambda: service.unfinished_rollout
     site.http.serve_history(service.history, partial(history_exchange.answer, service.history, site.settings))
     losses = LossWatch(lambda: agent.snapshot, ctl.read_json, service.history, worker.submit, site.journal, time)
     service.steppers.append(Stepper("losses", losses.step, site.journal))

@@ -101,6 +101,11 @@ def test_a_restart_goes_on_until_it_reports_its_end(events, now):
     assert [incident.state for incident in read(*events, now=now)] == ["ongoing"]
 
 
+def test_a_rollout_within_any_command_ends_with_that_command():
+    [incident] = read(*RESTART, command(1062, "dev", "done", 63))
+    assert (incident.title, incident.state, len(incident.absences)) == ("ann@laptop ran `dev`", "ended", 3)
+
+
 def test_a_crash_during_a_restart_is_not_planned():
     crash = [away(1010, C, "down"), event(1010.1, C, "crash"), event(1011, C, "boot"), serves(1015, C)]
     restart, outage = read(*RESTART, command(1062, "restart", "done", 63), *crash)

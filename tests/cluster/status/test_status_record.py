@@ -48,6 +48,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
         "backups",
         "risks",
         "notifies",
+        "unfinished_rollout",
     ]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
@@ -85,6 +86,7 @@ def test_healthy_document() -> None:
         "backups": None,
         "risks": [],
         "notifies": None,
+        "unfinished_rollout": None,
         "clients": {"served_by": [A, B, C], "unconfirmed_logins": [], "unconfirmed_links": []},
     }
     assert isinstance(rows, list)

@@ -6,6 +6,7 @@ from itertools import count
 from rmqcluster.cluster.core.queues.purges import LossKind, QueueLoss
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
+from rmqcluster.cluster.core.sightings import IS_ROLLOUT
 from tests.support.builders.rule_builder import A, B, C
 
 EVENING = 1_772_323_200.0 + 12 * 3600  # 2026-03-01 12:00Z, so that a night of eleven hours stays within one day
@@ -60,8 +61,9 @@ def restart_step(at, node):
     ]
 
 
-def command(at, name, outcome, seconds):
-    return event(at, OPERATOR, "command", code=Code.COMMAND, values=(name, outcome, str(seconds)))
+def command(at, name, outcome, seconds, is_rollout=True):
+    values = (name, outcome, str(seconds), IS_ROLLOUT if is_rollout else "")
+    return event(at, OPERATOR, "command", code=Code.COMMAND, values=values)
 
 
 def loss(at, queue="orders", messages=20_500, account="shop", node=A, kind=LossKind.PURGE, **more):

@@ -3,18 +3,20 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from rmqcluster.base.commands import Advice, DeployCommand
+from rmqcluster.base.commands import UP, Advice, DeployCommand
+from rmqcluster.base.steps import steps
 from rmqcluster.base.text import is_node_name
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
-from rmqcluster.cluster.core.sightings import CommandOutcome, number_in
+from rmqcluster.cluster.core.sightings import IS_ROLLOUT, CommandOutcome, number_in
 from rmqcluster.cluster.status.format import shown, utc
 from rmqcluster.cluster.status.incidents.absences import operation_in
 from rmqcluster.cluster.status.incidents.draft import IncidentDraft, member, sentence, who
 from rmqcluster.cluster.status.incidents.incident import IncidentKind
 
-ROLLOUTS = ("up", "scale", "restart", "rotate", "app")  # the commands that restart members in turn
+COMMAND_CODES = frozenset({Code.COMMAND, Code.ROLLOUT})  # of the events that `commands` reads
+FINISH_ROLLOUT = steps(Advice("see what is left of it: ", DeployCommand("up --plan")), Advice("finish it: ", UP))
 SILENT_SECONDS = 60.0  # a rollout that has had no note for this long, and has reported no end, was interrupted
 _STOPPING = (OperationKind.STOP, OperationKind.DRAIN, OperationKind.RETIRE, OperationKind.RESTART_BROKER)
 _ENDS = ("done", "failed", "refused", "StartOver")
@@ -34,8 +36,8 @@ def commands(events: Sequence[Event], now: float) -> list[IncidentDraft]:
             rollout = None
         elif event.values:
             if rollout is None or not rollout.covers(event.at, SILENT_SECONDS):
-                command = shown(event.text.partition(": ")[0], 120)
-                drafts.append(rollout := _rollout(event.at, f"Somebody ran `{command}`"))
+                drafts.append(rollout := _rollout(event.at, ""))
+            rollout.title = f"A rollout reached this step: {shown(event.text, 300)}"
             rollout.ended_at = None
             rollout.events.append(event)
         elif rollout is not None and rollout.ended_at is None:
@@ -53,6 +55,12 @@ def commands(events: Sequence[Event], now: float) -> list[IncidentDraft]:
     return drafts
 
 
+def unfinished_rollout(events: Sequence[Event], now: float) -> str | None:
+    """Describe the rollout that the operator still has to finish, or return None if there is none."""
+    left = next((draft for draft in commands(events, now) if draft.do), None)
+    return None if left is None else f"since {utc(left.ended_at or now)}: {left.title}"
+
+
 def _rollout(began_at: float, title: str) -> IncidentDraft:
     return IncidentDraft(IncidentKind.CHANGE, began_at, None, title, may_stop_members=True, is_rollout=True)
 
@@ -64,7 +72,7 @@ def _command(end: Event) -> IncidentDraft:
     if command == "restart" and outcome != CommandOutcome.DONE:
         what = "began a rolling restart"
     draft = _rollout(end.at - number_in(end, 2), f"{by} {what}")
-    draft.is_rollout = draft.may_stop_members = command in ROLLOUTS
+    draft.is_rollout = draft.may_stop_members = end.values[3:4] == (IS_ROLLOUT,)
     draft.ended_at = end.at
     draft.by = by
     draft.events.append(end)
@@ -82,7 +90,7 @@ def _advise_on_unfinished(rollouts: Sequence[IncidentDraft]) -> None:
         elif finished is not None:
             draft.ending += f" A later rollout finished at {utc(finished.ended_at or 0.0)}."
         elif draft is rollouts[-1]:
-            draft.do = Advice("to see what is left of it: ", DeployCommand("up --plan"))
+            draft.do = FINISH_ROLLOUT
 
 
 def foundings(events: Sequence[Event]) -> Iterator[IncidentDraft]:
