@@ -8,6 +8,7 @@ from functools import partial
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.records import Event, Snapshot
+from rmqcluster.cluster.status.incidents.changes import unfinished_rollout
 from rmqcluster.cluster.store import history_exchange
 from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.supervisor.api.answers import Answer, Request
@@ -79,7 +80,9 @@ class ServedMember:
 
     def _snapshot(self) -> Snapshot:
         now = time.monotonic()
-        reading = replace(self.store, at=now)
+        unfinished = unfinished_rollout(self.history.events(), time.time())
+        own = replace(self.store.announcements[A], unfinished_rollout=unfinished)
+        reading = replace(self.store, at=now, announcements={**self.store.announcements, A: own})
         made = scenes.snapshot(store=reading, view=reading.announcements[A].view, workload=self.report, tick_at=now)
         return replace(made, said=reading.announcements[A])
 

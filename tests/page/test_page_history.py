@@ -53,7 +53,8 @@ def test_an_interrupted_restart_stays_unfinished_until_a_rollout_ends(
     expect(page.locator("header")).to_contain_text(re.compile("UNFINISHED.*restart"), timeout=PATIENCE_MS)
     expect(page).to_have_title("✓ healthy, unfinished change - rmqcluster")
     expect(page.locator("#history")).to_contain_text("unfinished after")
-    expect(page.locator("#history .do code")).to_have_text("rmqcluster up --plan")
+    for place in (".acts", "#history"):
+        expect(page.locator(f"{place} .do code")).to_have_text(["rmqcluster up --plan", "rmqcluster up"])
 
     member.remember([command(1200, "up", "done", 30)], now=1200)
     expect(page).to_have_title("✓ healthy - rmqcluster", timeout=PATIENCE_MS)

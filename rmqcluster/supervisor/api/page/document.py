@@ -13,7 +13,6 @@ from rmqcluster.base.hosting import Hosting
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.status.format import advice_for, duration, in_full, name, utc
 from rmqcluster.cluster.status.incidents.incident import Incident
-from rmqcluster.cluster.status.incidents.selection import left_unfinished
 from rmqcluster.cluster.status.model import DONT, MemberStatus, Status, Verdict
 from rmqcluster.cluster.status.ratings import refuted_problems
 from rmqcluster.cluster.status.warnings import counted
@@ -51,7 +50,7 @@ def page_html(
     link to `console_url` replaces them. `login_url` is the result of `login_url_of`. If `names_clients` is false, the
     caller has removed clients' accounts and addresses from the status and the incidents, and the page says so.
     """
-    unfinished = "unfinished change" if left_unfinished(incidents) else ""
+    unfinished = "unfinished change" if status.unfinished_rollout else ""
     title = ", ".join(filter(None, (status.verdict, counted(status.workload), unfinished)))
     is_linked = not outside and console_url is None
     cards = "".join(card(member, status, ttl_seconds, is_linked=is_linked) for member in status.members)
@@ -76,7 +75,7 @@ def page_html(
 
 def login_url_of(settings: Settings, status: Status) -> str | None:
     """Return the address of each member's login port, with `{}` for its host. Only plain hosts are known to have it."""
-    if status.operator_shell.hosting is not Hosting.HOSTS or not settings.http_login_port:
+    if status.operator_shell.hosting not in (Hosting.HOSTS, Hosting.SSH) or not settings.http_login_port:
         return None
     return f"{'https' if settings.tls.is_on else 'http'}://{{}}:{settings.http_login_port}/"
 

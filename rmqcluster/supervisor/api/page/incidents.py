@@ -9,7 +9,7 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.status.format import advice_for, duration, shown, utc
 from rmqcluster.cluster.status.incidents.draft import who
 from rmqcluster.cluster.status.incidents.incident import Incident, IncidentKind, IncidentState
-from rmqcluster.cluster.status.incidents.selection import foremost, is_trouble, left_unfinished, recent_troubles
+from rmqcluster.cluster.status.incidents.selection import foremost, is_trouble, recent_troubles
 from rmqcluster.cluster.status.incidents.text import length
 from rmqcluster.supervisor.api.page.frame import CONTROLS_SCRIPT, HISTORY_PATH, framed, policy
 from rmqcluster.supervisor.api.page.words import sentences, where_hint
@@ -23,16 +23,10 @@ _TYPED = re.compile(r"^([^:`]* ran )`([^`]*)`")  # the command in the title of a
 
 
 def history_facts(incidents: Sequence[Incident], now: float) -> str:
-    """Return the list items that lead from the verdict to an unfinished change, and to the last day's troubles."""
-    items = [
-        f'<b class="degraded">UNFINISHED</b> since {utc(change.ended_at or now)}: '
-        f'<a href="#history">{_title(change)}</a>'
-        for change in left_unfinished(incidents)
-    ]
-    if troubles := recent_troubles(incidents, now):
-        count = f"{len(troubles):,} failures or losses" if len(troubles) > 1 else "1 failure or loss"
-        items.append(f'<a href="#history">{count} in the last 24 hours</a>')
-    return "".join(f"<li>{item}</li>" for item in items)
+    """Return the list item that leads from the verdict to the last day's troubles, if there were any."""
+    troubles = recent_troubles(incidents, now)
+    count = f"{len(troubles):,} failures or losses" if len(troubles) > 1 else "1 failure or loss"
+    return f'<li><a href="#history">{count} in the last 24 hours</a></li>' if troubles else ""
 
 
 def history_section(incidents: Sequence[Incident], shell: Shell, where: str, now: float) -> str:
