@@ -5,7 +5,7 @@ They are here so that those packages need not import each other. The records on 
 
 import math
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from enum import Enum, auto
 
 from rmqcluster.cluster.core import actions
@@ -160,7 +160,8 @@ def event_for(action: LoggedAction, node: str) -> Event:
         target_suffix = f" to {action.target}" if action.target else ""
         reason_suffix = f": {action.why}" if action.why else ""
         text = f"{action.kind} {action.subject}".strip() + target_suffix + reason_suffix
-        return Event(action.by, "operation", text, epoch=action.epoch, operation=action.id)
+        begun = Event(action.by, "operation", text, epoch=action.epoch, operation=action.id)
+        return replace(begun, code=Code.OPERATION, values=(action.kind, action.subject))
     if isinstance(action, actions.EndOperation):
         ended = action.operation
         code = Code.REPAIR if is_repair(ended) and action.outcome != "refused" else action.code

@@ -119,6 +119,8 @@ class Code(StrEnum):
     INTERRUPTED = auto()  # an operation's command ended early; another command or the lease holder continues
     FIXABLE = auto()  # the member waits for something that the operator can fix, which it announces at once
     REPAIR = auto()  # a repair was tried; the event's kind is its outcome
+    OPERATION = auto()  # an operation has begun; `values` hold its kind and its subject, which may be empty
+    WARNING = auto()  # a warning has begun, or has ended if the event's kind is "cleared"; `values` hold its kind
     SLOW_DISK = auto()
     QUEUE_DELETED = auto()  # queues of the definitions were missing, and are declared again
     LOSS = auto()  # purges or deletions; `values` hold their number, their messages, and the Unix time of the last

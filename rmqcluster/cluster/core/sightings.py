@@ -44,6 +44,12 @@ def subject_of(event: Event) -> str:
     return event.values[0] if names_subject else event.actor
 
 
+def operation_in(event: Event) -> tuple[str, str]:
+    """Return the kind and the subject of the operation that this event begins. Either may be empty."""
+    kind, subject, *_ = *(event.values if event.code == Code.OPERATION else ()), "", ""
+    return kind, subject
+
+
 def number_in(event: Event, position: int) -> float:
     """Return one of the event's values as a number, or 0 if it has no such number."""
     text = event.values[position] if position < len(event.values) else ""

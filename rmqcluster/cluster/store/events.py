@@ -21,9 +21,15 @@ TEXT_LIMIT = 1000  # characters
 WORD_LIMIT = 200
 # The kind that is shown for an event from outside the cluster, or from a release that did not sign its events.
 UNSIGNED = "unsigned"
-# Stored format: releases up to 0.6.0 wrote events without a code. By such an event's kind, this has a regular
-# expression for the start of its text, and the code that this implies. The groups become its `values`.
-_CODES_BY_TEXT = {
+# Stored format: releases up to 0.18.2 left the code of these kinds empty, and those up to 0.6.0 had no codes at all.
+# By an event's kind, the tables have a regular expression for the start of its text, and the code that this implies.
+# The groups become its `values`.
+_LATER_CODES = {
+    "operation": (r"([\w-]+) ?([^\s:]+@[^\s:]+|)", Code.OPERATION),
+    "warning": (r"(\S+) warning began", Code.WARNING),
+    "cleared": (r"(\S+) warning has ended", Code.WARNING),
+}
+_CODES_BY_TEXT = _LATER_CODES | {
     "RemoveMember": (r"LOST ([^\s:]+):", Code.LOST),
     "SetMaster": (r"master (\S+) \(was (\S+)\)", Code.MOVED),
     "pause": (r"until (.{20})", Code.PAUSED),
@@ -97,7 +103,8 @@ def from_row(row: Row, key: str, cookie: Secret | None, others: Collection[Secre
         key=printable(fields.get("key", ""), WORD_LIMIT) if is_signed else "",
         losses=_losses(fields["losses"]) if is_signed and "losses" in fields else (),
     )
-    return event if "code" in fields else with_code(event)
+    lacks_code = "code" not in fields or (not code and event.kind in _LATER_CODES)
+    return with_code(event) if lacks_code else event
 
 
 def with_code(event: Event) -> Event:

@@ -21,6 +21,7 @@ from rmqcluster.cluster.core import evidence, upkeep
 from rmqcluster.cluster.core.hosts import cluster_kind_of
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.records import Event, Snapshot
+from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.core.workload.sample import Sample
@@ -201,7 +202,7 @@ class WorkloadWatch:
             for warning in warnings:
                 if all(other.id != warning.id for other in others):
                     text = f"{warning.kind} warning {verb} {warning.text}"
-                    self._events.append(Event(report.author, kind, text))
+                    self._events.append(Event(report.author, kind, text, code=Code.WARNING, values=(warning.kind,)))
                     self._journal.say(f"{text} {warning.culprit}".rstrip(), kind=kind)
 
 

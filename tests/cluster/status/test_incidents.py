@@ -22,17 +22,19 @@ from tests.support.builders.history_builder import (
     loss,
     loss_event,
     note,
+    operation,
     power_cut,
     restart_step,
     serves,
 )
+from tests.support.builders.remark_builder import NONSENSE
 from tests.support.builders.rule_builder import A, B, C
 
 RESTART = [*restart_step(1000, A), *restart_step(1020, B), *restart_step(1040, C), note(1060)]
 WIPED_DISK = [
     away(500, C, "unseen", by=A),
     event(510, C, "start"),
-    event(515, f"monitor {A}", "operation", f"replace {C}: its disk is blank", operation="replace"),
+    operation(515, f"monitor {A}", "replace", C, "replace"),
     event(517, A, "left", code=Code.LEFT, values=(C,)),
     event(521, C, "boot"),
     serves(540, C),
@@ -44,7 +46,7 @@ NIGHT = [
     *RESTART,
     command(1062, "restart", "done", 63),
     loss_event(loss(2000)),
-    event(2500, f"monitor {A}", "operation", "rebalance: all are settled", operation="rebalance"),
+    operation(2500, f"monitor {A}", "rebalance", operation_id="rebalance"),
     event(2501, A, "done", operation="rebalance"),
     event(3000, A, "TakeLease"),
     event(3000.1, A, "RestoreRecord"),
@@ -76,6 +78,22 @@ def test_a_night_reads_as_five_entries():
         "    Clients were not affected.",
         "    The members rebuilt its contents from the brokers.",
     ]
+
+
+def test_no_incident_depends_on_the_wording_of_its_events():
+    notices = [
+        event(4000, A, "warning", "backlog warning began: 7 wait", Code.WARNING, ("backlog",)),
+        event(4100, B, "cleared", "backlog warning has ended. It was: 9 wait", Code.WARNING, ("backlog",)),
+        *(event(5000 + count, B, "disconnect", f"{count} clients were disconnected") for count in (3, 40)),
+    ]
+    events = [*NIGHT, *notices, operation(6000, OPERATOR, "forget", C), *restart_step(7000, A), note(7020)]
+
+    def outline(texts):
+        incidents = read(*(replace(one, text=text) for one, text in zip(events, texts, strict=True)))
+        return [(one.id, one.kind, one.state, one.ended_at, one.absences, one.do) for one in incidents]
+
+    assert len(outline(one.text for one in events)) == 9
+    assert outline(one.text.translate(NONSENSE) for one in events) == outline(one.text for one in events)
 
 
 def test_the_stops_of_a_restart_are_planned_and_end():
@@ -172,8 +190,8 @@ def test_a_flapping_member_is_one_entry_beside_another_members_crash():
 
 def test_a_new_member_and_one_that_leaves_are_no_outages():
     new = "rabbit@d"
-    operation = [event(101, new, "operation", f"join {new}", operation="j"), event(131, A, "done", operation="j")]
-    joins = [event(100, new, "start"), *operation, event(105, new, "crash"), serves(130, new, 4)]
+    admission = [operation(101, new, "join", new), event(131, A, "done", operation="one")]
+    joins = [event(100, new, "start"), *admission, event(105, new, "crash"), serves(130, new, 4)]
     leaves = [event(900, A, "left", code=Code.LEFT, values=(new,)), event(901, new, "stop")]
     assert [incident.title for incident in read(*joins, *leaves)] == ["Automatically, a blank node joins (d)"]
 
@@ -198,7 +216,7 @@ def test_redis_is_away_until_every_witness_has_it_back_or_is_gone():
 
 
 def test_an_operators_operation_names_them_and_its_outcome():
-    begun = event(100, OPERATOR, "operation", f"forget {C}", operation="one")
+    begun = operation(100, OPERATOR, "forget", C)
     [incident] = read(begun, event(101, A, "refused", "it still runs", operation="one"))
     assert (incident.title, incident.by) == ("ann@laptop ran `forget c`", "ann@laptop")
     assert (incident.state, incident.ending) == ("unfinished", "Refused: it still runs.")

@@ -9,6 +9,7 @@ import pytest
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.history_days import DAY_BYTES_MAX, DAYS_KEPT
 from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.store import events as stream
 from rmqcluster.cluster.store.history import EventHistory, HistoryFiles
 from tests.support.builders.history_builder import EVENING, all_serve, event, loss, loss_event, power_cut
@@ -37,6 +38,22 @@ def test_an_event_that_redis_gets_late_is_kept_once_with_its_own_time():
 
     assert own.events() == peer.events()
     assert [(one.at, one.id, one.losses) for one in own.events()] == [(EVENING + 5, late.id, kept.losses)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "code", "values"),
+    [
+        ("operation", f"replace {C}: its disk is blank", Code.OPERATION, ("replace", C)),
+        ("operation", "restart-vhosts: a vhost is down", Code.OPERATION, ("restart-vhosts", "")),
+        ("operation", f"transfer to {B}", Code.OPERATION, ("transfer", "")),
+        ("warning", "backlog warning began: 7 wait", Code.WARNING, ("backlog",)),
+        ("cleared", "backlog warning has ended. It was: 7 wait", Code.WARNING, ("backlog",)),
+        ("ReleaseLease", "the majority has a better candidate", "", ()),
+    ],
+)
+def test_an_event_of_0_18_2_gets_the_code_that_this_release_would_write(kind, text, code, values):
+    read = through_redis(Event(A, kind, text), EVENING)
+    assert (read.code, read.values) == (code, values)
 
 
 def test_forged_events_are_not_kept():

@@ -3,8 +3,10 @@
 from dataclasses import replace
 from itertools import count
 
+from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.purges import LossKind, QueueLoss
-from rmqcluster.cluster.core.records import Event
+from rmqcluster.cluster.core.records import Event, event_for
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.sightings import IS_ROLLOUT
 from tests.support.builders.rule_builder import A, B, C
@@ -46,11 +48,16 @@ def note(at, text=""):
     return event(at, A, "rollout", text, Code.ROLLOUT, ("runs",) if text else ())
 
 
+def operation(at, by, kind, subject="", operation_id="one"):
+    begun = event_for(StartOperation(OperationKind(kind), subject, 60.0, by, id=operation_id), A)
+    return event(at, by, begun.kind, begun.text, begun.code, begun.values, operation=begun.operation)
+
+
 def restart_step(at, node):
     """Twenty seconds of a rolling restart."""
     return [
         note(at, f"rmqcluster restart: restart {node}"),
-        event(at + 1, "operator root@container pid 9", "operation", f"drain {node}", operation=f"drain-{at}"),
+        operation(at + 1, "operator root@container pid 9", "drain", node, f"drain-{at}"),
         away(at + 2, node, "drain"),
         event(at + 3, node, "done", operation=f"drain-{at}"),
         away(at + 4, node, "stop"),

@@ -5,12 +5,11 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from rmqcluster.base.text import is_node_name
 from rmqcluster.cluster.core.history_days import COMINGS_AND_GOINGS
 from rmqcluster.cluster.core.operations import JOINS
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
-from rmqcluster.cluster.core.sightings import AbsenceCause, number_in, subject_of
+from rmqcluster.cluster.core.sightings import AbsenceCause, number_in, operation_in, subject_of
 
 FIRST_HAND_SECONDS = 15.0  # a stop this soon after a member was missed is why it was missed
 PARTITION_SECONDS = 120.0  # both sides of a partition notice it within this time
@@ -177,13 +176,6 @@ class _Tracer:
         absence.has_lost_disk |= is_blank
         if event.kind in ("start", "boot", "stopped", "exit", "member") or event.code == Code.LOST:
             absence.events.append(event)
-
-
-def operation_in(event: Event) -> tuple[str, str]:
-    """Return the kind and the subject of the operation that this event begins. Either may be empty."""
-    words = event.text.partition(":")[0].split() if event.kind == "operation" else []
-    kind, subject, *_ = *words, "", ""
-    return kind, subject if is_node_name(subject) else ""
 
 
 def trace_absences(events: Sequence[Event]) -> list[AbsenceTrace]:

@@ -9,9 +9,8 @@ from rmqcluster.base.text import is_node_name
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
-from rmqcluster.cluster.core.sightings import IS_ROLLOUT, CommandOutcome, number_in
+from rmqcluster.cluster.core.sightings import IS_ROLLOUT, CommandOutcome, number_in, operation_in
 from rmqcluster.cluster.status.format import shown, utc
-from rmqcluster.cluster.status.incidents.absences import operation_in
 from rmqcluster.cluster.status.incidents.draft import IncidentDraft, member, sentence, who
 from rmqcluster.cluster.status.incidents.incident import IncidentKind
 

@@ -4,7 +4,6 @@ The other modules each pick out the events of one kind of incident. Here the rem
 incident during which they happened, or notices of their own. Routine that belongs to no incident is left out.
 """
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -13,10 +12,10 @@ from rmqcluster.cluster.core.history_days import identity
 from rmqcluster.cluster.core.operations import JOINS, OperationKind
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
-from rmqcluster.cluster.core.sightings import SIGHTINGS, subject_of
+from rmqcluster.cluster.core.sightings import SIGHTINGS, operation_in, subject_of
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.incidents import changes, conditions, outages
-from rmqcluster.cluster.status.incidents.absences import operation_in, trace_absences, without_majority
+from rmqcluster.cluster.status.incidents.absences import trace_absences, without_majority
 from rmqcluster.cluster.status.incidents.draft import IncidentDraft, who
 from rmqcluster.cluster.status.incidents.incident import Absence, Incident, IncidentKind
 from rmqcluster.cluster.status.incidents.losses import losses
@@ -29,6 +28,7 @@ _ROUTINE = frozenset(
     | {"waiting", "provision", "join", "notified", "omitted", "return", "unsigned"}
 )
 _ALWAYS_NOTICES = frozenset({"warning", "cleared", "deleted", "disk", "undelivered"})
+_ABOUT_CLUSTER = frozenset({"warning", "cleared", "deleted", "link", "aside", "operation"})  # whoever has written them
 _ROUTINE_OPERATIONS = (OperationKind.REBALANCE, OperationKind.STOP)
 _COMMAND_WORDS = {"pause": "paused the automatic actions", "resume": "resumed the automatic actions"}
 
@@ -76,8 +76,7 @@ def _merge_or_add(draft: IncidentDraft, drafts: list[IncidentDraft], wholes: Seq
 def _notice(event: Event) -> IncidentDraft:
     """Return the entry that an event would be on its own."""
     if is_node_name(event.actor) or event.kind in _ROUTINE:
-        is_about_cluster = event.kind in ("warning", "cleared", "deleted", "link", "aside")
-        title = shown(event.text) if is_about_cluster else f"{who(event.actor)}: {shown(event.text)}"
+        title = shown(event.text) if event.kind in _ABOUT_CLUSTER else f"{who(event.actor)}: {shown(event.text)}"
         return IncidentDraft(IncidentKind.NOTICE, event.at, event.at, title, [event])
     by = who(event.actor)
     what = _COMMAND_WORDS.get(event.kind, f"ran `{shown(event.kind, 60)}`")
@@ -107,14 +106,11 @@ def _unclaimed(drafts: Sequence[IncidentDraft], candidates: Sequence[IncidentDra
 def _folded(notices: Iterator[IncidentDraft]) -> list[IncidentDraft]:
     """Return the notices, with those that repeat an earlier one added to that. A warning's end is added to it too."""
     drafts = []
-    latest: dict[str, IncidentDraft] = {}
+    latest: dict[tuple[object, ...], IncidentDraft] = {}
     for notice in notices:
         first = notice.events[0]
         has_cleared = first.kind == "cleared"
-        is_warning = has_cleared or first.kind == "warning"
-        topic = re.sub(r"\d[\d,.]*(?![\w@:)])", "", notice.title)
-        if is_warning:  # its figures differ from one time to the next
-            topic = " ".join(first.text.split()[:2])
+        topic = (first.code or first.kind, first.values, first.rule, first.kind in _ABOUT_CLUSTER or first.actor)
         earlier = latest.get(topic) if notice.kind is IncidentKind.NOTICE else None
         if earlier is None or not (has_cleared or earlier.covers(notice.began_at, REPEATED_SECONDS)):
             drafts.append(notice)

@@ -20,26 +20,18 @@ def recent_troubles(incidents: Sequence[Incident], now: float) -> list[Incident]
     return [incident for incident in incidents if is_trouble(incident) and _age(incident, now) <= RECENT_SECONDS]
 
 
-def left_unfinished(incidents: Sequence[Incident]) -> list[Incident]:
-    """Return the changes that have stopped half-way, and that the operator still has to continue."""
-    return [incident for incident in incidents if _is_left_unfinished(incident)]
-
-
 def foremost(incidents: Sequence[Incident], now: float, count: int) -> list[Incident]:
     """Return the newest `count` incidents, except that notices and changes make room for what matters more."""
 
     def rank(position: int) -> tuple[bool, int, int]:
         incident = incidents[position]
-        is_open = incident.state is IncidentState.ONGOING or _is_left_unfinished(incident)
+        is_left_unfinished = incident.state is IncidentState.UNFINISHED and bool(incident.do)
+        is_open = incident.state is IncidentState.ONGOING or is_left_unfinished
         weight = _WEIGHTS.get(incident.kind, _TROUBLE) if _age(incident, now) <= WEIGHTY_SECONDS else 0
         return is_open, weight, position
 
     chosen = sorted(range(len(incidents)), key=rank, reverse=True)[:count]
     return [incidents[position] for position in sorted(chosen)]
-
-
-def _is_left_unfinished(incident: Incident) -> bool:
-    return incident.state is IncidentState.UNFINISHED and bool(incident.do)
 
 
 def _age(incident: Incident, now: float) -> float:
