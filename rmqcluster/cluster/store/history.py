@@ -8,7 +8,6 @@ those that it fetches from its peers (`history_exchange.py`). So the history las
 import functools
 import hashlib
 import itertools
-import re
 import secrets
 import shutil
 import threading
@@ -26,10 +25,13 @@ from rmqcluster.cluster.status.incidents.reading import read_incidents
 from rmqcluster.cluster.store.events import UNSIGNED
 from rmqcluster.cluster.store.kept_events import from_lines, to_line
 
-DAY = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 FREE_BYTES_MIN = 16 * 1024 * 1024  # the last room on a disk is left to the broker and the marker
 AHEAD_SECONDS = 86400.0  # an event from further in the future is refused, since such days would push out real ones
 INCIDENTS_SECONDS = 10.0  # how long the incidents are reused while no event arrives
+
+
+def _digest(identities: Iterable[str]) -> str:
+    return hashlib.sha256(" ".join(sorted(identities)).encode()).hexdigest()[:16]
 
 
 class EventHistory:
@@ -84,7 +86,7 @@ class EventHistory:
         with self._lock:
             self._take_arrivals()
             for day in self._days.keys() - self._digests.keys():
-                self._digests[day] = hashlib.sha256(" ".join(sorted(self._days[day])).encode()).hexdigest()[:16]
+                self._digests[day] = _digest(self._days[day])
             return dict(self._digests)
 
     def events_of(self, day: str) -> list[Event]:
@@ -149,15 +151,15 @@ class HistoryFiles:
                 self._saved[day] = digest
 
     def _load(self) -> dict[str, str]:
-        """Add the events in the files to the history, and return the files' digests."""
-        on_disk = EventHistory()
-        days = [path.stem for path in self._directory.glob("*.jsonl") if DAY.fullmatch(path.stem)]
-        for day in days:
-            with self._path(day).open(encoding="ascii", errors="replace") as file:
+        """Add the events in the files to the history, and return the digests of the files that it has accepted."""
+        digests = {}
+        for path in self._directory.glob("*.jsonl"):
+            with path.open(encoding="ascii", errors="replace") as file:
                 events = from_lines(file.read(2 * DAY_BYTES_MAX))
-            on_disk.add(events)
             self._history.add(events)
-        return {day: digest for day, digest in on_disk.digests().items() if day in days}
+            digests[path.stem] = _digest(map(identity, events))
+        # The others stay as they are, since this host's clock may be wrong.
+        return {day: digests[day] for day in self._history.digests().keys() & digests.keys()}
 
     def _write(self, day: str) -> None:
         """Replace a day's file. `atomic.write_file` would not do: the loop waits for its lock."""

@@ -4,6 +4,7 @@
 """
 
 import http.client
+import re
 import secrets
 from dataclasses import replace
 
@@ -15,8 +16,9 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.cluster.core.history_days import DAY_BYTES_MAX, DAYS_KEPT, DAYS_PATH
 from rmqcluster.cluster.store import kept_events
-from rmqcluster.cluster.store.history import DAY, EventHistory
+from rmqcluster.cluster.store.history import EventHistory
 
+DAY = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 ANSWER_SECONDS = 3.0
 ANSWER_BYTES_MAX = 4 * DAY_BYTES_MAX  # leaves room for JSON's escapes
 
@@ -45,8 +47,8 @@ class HistoryFetcher:
         # By address and day: the digest that was last fetched. Thinned days differ between members for good.
         self._fetched: dict[str, dict[str, str]] = {}
 
-    def fetch(self, address: str, first_day: str = "") -> bool:
-        """Fetch the days from `first_day` on from the supervisor at "host:port", and return whether it answered."""
+    def fetch(self, address: str) -> bool:
+        """Fetch the days that differ from the supervisor at "host:port", and return whether it answered."""
         try:
             listed = dict(line.split(" ") for line in self._get(address, "").splitlines()[-DAYS_KEPT:])
             own = self._history.digests()
@@ -54,7 +56,7 @@ class HistoryFetcher:
                 day: digest for day, digest in self._fetched.get(address, {}).items() if day in listed
             }
             for day, digest in listed.items():
-                if DAY.fullmatch(day) and day >= first_day and digest not in (own.get(day), fetched.get(day)):
+                if DAY.fullmatch(day) and digest not in (own.get(day), fetched.get(day)):
                     self._history.add(kept_events.from_lines(self._get(address, day)))
                     fetched[day] = digest
         except (OSError, http.client.HTTPException, ValueError):

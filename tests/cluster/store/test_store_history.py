@@ -103,6 +103,14 @@ def test_the_files_outlast_the_process_and_hold_the_newest_days(tmp_path):
     assert len(second.events()) == len(list((tmp_path / "history").iterdir())) == DAYS_KEPT
 
 
+def test_a_start_with_a_clock_in_the_past_deletes_no_file(tmp_path):
+    history = history_on()
+    history.add([event(0, A, "boot")])
+    HistoryFiles(history, tmp_path / "history").save()
+    HistoryFiles(history_on(-9000), tmp_path / "history").save()
+    assert len(list((tmp_path / "history").iterdir())) == 1
+
+
 def test_the_last_room_on_a_disk_is_left_alone_and_the_events_are_written_later(tmp_path, monkeypatch):
     history = history_on()
     files = HistoryFiles(history, tmp_path / "history")
