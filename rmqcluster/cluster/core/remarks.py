@@ -129,8 +129,8 @@ class Code(StrEnum):
     COMMAND = auto()
     OMITTED = auto()  # events were dropped from a full day; `values` hold their topic and the Unix time of the last
     # The *sightings*, which a member keeps in the history without writing them to Redis:
-    SERVES = auto()  # `values` hold a member, and the cluster's size
-    AWAY = auto()  # the same, then an `AbsenceCause`, and the members that it misses if it has no majority
+    SERVES = auto()  # `values` hold a member, the cluster's size, and all members if it speaks of itself
+    AWAY = auto()  # a member, the size, an `AbsenceCause`, and the members that it misses if it has no majority
     LEFT = auto()  # `values` hold a node that the brokers no longer list
     ALARMS = auto()  # `values` hold all present alarms
     REDIS_AWAY = auto()

@@ -16,6 +16,8 @@ REDIS_SILENCE_SECONDS = 5.0  # a shorter one is not noted
 # A broker that has just come up may not have reached every peer yet, so it waits this long before it misses one.
 MISSING_SECONDS = 15.0
 BACKDATED_SECONDS_MAX = 10.0
+# A start shows a crash that nobody saw only while the history still has the note that this member served.
+REPEAT_SECONDS = 7 * 86400.0
 _WORDS = {
     AbsenceCause.DRAIN: "is in maintenance",
     AbsenceCause.STOP: "stops on request",
@@ -32,6 +34,7 @@ class Sightings:
 
     def __init__(self) -> None:
         self._own: tuple[str, ...] | None = None  # why this member was last noted as away; empty if it served
+        self._own_noted_at = 0.0
         self._peers: dict[str, bool] = {}  # whether each was last noted as serving
         self._unseen_since: dict[str, float] = {}
         self._alarms: tuple[str, ...] | None = None
@@ -56,14 +59,16 @@ class Sightings:
         state = _why_away(o, said)
         # A broker is down before its boot, and just afterwards its peers may still say that they miss it.
         is_booting = self._own != () and state in ((AbsenceCause.DOWN,), (AbsenceCause.MINORITY,))
-        if state is None or state == self._own or is_booting or o.disk.kind is not DiskKind.DATA:
+        is_known = state == self._own and (state or not o.waited(self._own_noted_at, REPEAT_SECONDS))
+        if state is None or is_known or is_booting or o.disk.kind is not DiskKind.DATA:
             return
         self._own = state
+        self._own_noted_at = o.now
         if state:
             self._peers |= dict.fromkeys(state[1:], False)
             yield self._away(o, o.me, AbsenceCause(state[0]), missed=state[1:])
         else:
-            yield self._serves(o, o.me)
+            yield self._serves(o, o.me, *sorted(o.view.members if o.view is not None else ()))
 
     def _peer_states(self, o: Observation, view: View, unix_seconds: float) -> Iterator[Event]:
         for node in sorted(self._peers.keys() - view.members):
@@ -87,8 +92,8 @@ class Sightings:
                 self._peers[node] = False
                 yield self._away(o, node, AbsenceCause.MISSING, at=unix_seconds - MISSING_SECONDS)
 
-    def _serves(self, o: Observation, node: str) -> Event:
-        return Event(o.me, "serves", f"{node} serves", code=Code.SERVES, values=(node, str(self._size)))
+    def _serves(self, o: Observation, node: str, *members: str) -> Event:
+        return Event(o.me, "serves", f"{node} serves", code=Code.SERVES, values=(node, str(self._size), *members))
 
     def _away(
         self, o: Observation, node: str, cause: AbsenceCause, missed: tuple[str, ...] = (), at: float = 0.0

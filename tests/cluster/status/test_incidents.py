@@ -151,6 +151,14 @@ def test_the_survivor_alone_tells_of_a_lost_majority():
     assert "No majority was left for 1m47s" in ended.clients
 
 
+def test_an_outage_ends_when_a_restarted_survivor_goes_on_alone():
+    """After `recover`, nobody is left who has seen the others and could note their leaving."""
+    recovered = event(900, A, "serves", code=Code.SERVES, values=(A, "1", A))
+    [incident] = read(away(100, A, "minority", B, C), event(500, A, "start"), recovered)
+    assert (incident.state, incident.ending) == ("ended", "b was removed from the cluster.")
+    assert "No majority was left for 13m20s," in incident.clients
+
+
 def test_a_boot_ends_a_crash_that_an_earlier_release_has_recorded():
     [incident] = read_incidents([event(100, C, "crash"), event(110, C, "boot")], EVENING + 200)
     assert incident.ending == "The supervisor of c restarted its broker."

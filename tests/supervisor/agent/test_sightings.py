@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from rmqcluster.cluster.core.history_days import DAYS_KEPT
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.records import NO_MAJORITY
 from rmqcluster.supervisor.agent.sightings import Sightings
@@ -37,6 +38,15 @@ def noted(*changes, first=None):
 
 def test_nothing_is_noted_while_nothing_changes():
     assert noted({}, {}, {}) == []
+
+
+def test_a_member_that_serves_says_so_again_before_the_history_forgets_it():
+    """Only that tells a later start from a first one, after a power cut of all hosts."""
+    sightings, o = Sightings(), serving(store=EVERYBODY)
+    days = [list(sightings.events(replace(o, now=NOW + 86400 * day), member(A), 5000.0)) for day in range(DAYS_KEPT)]
+    assert {day: [event.values for event in days[day]] for day in range(1, DAYS_KEPT) if days[day]} == {
+        day: [(A, "3", A, B, C)] for day in (7, 14)
+    }
 
 
 def test_a_lost_peer_is_dated_from_when_the_broker_missed_it():

@@ -73,6 +73,9 @@ class _Tracer:
             self._serving.add(node)
             self._outsiders.discard(node)
             self._end(node, event)
+            if listed := event.values[2:]:
+                for other in sorted(self._latest.keys() - {*listed}):
+                    self._left(other, event)
         elif event.code == Code.AWAY and event.values[2:3] == (AbsenceCause.MINORITY,):
             self._minority(event)
         elif cause := self._cause_in(event):
