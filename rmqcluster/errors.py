@@ -39,6 +39,10 @@ class StoreUnavailable(RmqclusterError):
     fix = ""  # the advice that ends its message, if any
 
 
+class StoreUnreachable(StoreUnavailable):
+    """No connection to Redis could be made or kept, as when it does not run."""
+
+
 class StoreRefused(StoreUnavailable):
     """Redis answered, but cannot be used until an operator acts.
 

@@ -323,6 +323,7 @@ class Observation(_Answered):
     store_trouble: str = ""  # why Redis cannot be read
     store_fix: str = ""  # what the operator can do about that
     store_refused: bool = False  # Redis answers, but refuses our password or a permission
+    store_unreachable: bool = False  # no connection to Redis can be made
     view: View | None = None  # what the broker says about the cluster; None if unknown
     probe_failed: bool = False  # the last request to the broker got no answer
     frozen_since: float | None = None  # the broker looks frozen

@@ -34,4 +34,4 @@ def _silent_parts(sources: Sources) -> StoppedParts:
     # Without Redis, every other supervisor is silent, so only the brokers' views count.
     down = {member.node for member in picture.members if member.running is False or (has_redis and not member.running)}
     members = frozenset(node for node in picture.listed & down if picture.said(node) is None and demo_number(node))
-    return StoppedParts(members, redis=not has_redis and not sources.store_fix)
+    return StoppedParts(members, redis=not has_redis and sources.store_unreachable)

@@ -64,6 +64,7 @@ class Sources:
     store_trouble: str = ""  # why `store` is None
     store_fix: str = ""  # what to do about that, if it is known
     store_refuses: bool = False  # Redis answers, but cannot be used until an operator acts
+    store_unreachable: bool = False  # a supervisor can make no connection to Redis
     store_lost_seconds: float | None = None  # how long Redis has been unreadable
     last_contact_seconds: float | None = None  # since the last timely reply of Redis
     # The answers of brokers that were asked directly, which are newer than the copies in Redis.

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import redis
 
 from rmqcluster.base.text import printable
-from rmqcluster.errors import StoreRefused, StoreUnavailable
+from rmqcluster.errors import StoreRefused, StoreUnavailable, StoreUnreachable
 
 REASON_LIMIT = 200
 CREDENTIALS_FIX = "check REDIS_USER and REDIS_PASS (or the login in REDIS_URL) against the server's users"
@@ -87,7 +87,7 @@ def _translate(error: redis.RedisError) -> tuple[type[StoreUnavailable], str, st
     if isinstance(error, redis.AuthenticationError | redis.exceptions.AuthorizationError):
         return StoreRefused, "refuses the login", CREDENTIALS_FIX
     if isinstance(error, redis.ConnectionError):
-        return StoreUnavailable, f"is not reachable: {_reason(text)}", "check that it runs, its name and port"
+        return StoreUnreachable, f"is not reachable: {_reason(text)}", "check that it runs, its name and port"
     return StoreUnavailable, f"answered with an error: {_reason(text)}", "see its log, as rmqcluster knows no fix"
 
 

@@ -371,6 +371,7 @@ def observe(
         store_trouble=reading.trouble,
         store_fix=reading.fix,
         store_refused=reading.refused,
+        store_unreachable=reading.unreachable,
         view=facts.view if facts else None,
         is_full=facts is not None and facts.is_full is True,
         probe_failed=bool(answers.trouble),

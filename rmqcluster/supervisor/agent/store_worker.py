@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.actions import EndOperation, Leave, StartOver, Stor
 from rmqcluster.cluster.core.model import BrokerPhase, Policy, StoreView
 from rmqcluster.cluster.core.operations import in_words
 from rmqcluster.cluster.core.records import Event, Heartbeat, Histogram
-from rmqcluster.errors import StoreRefused, StoreUnavailable
+from rmqcluster.errors import StoreRefused, StoreUnavailable, StoreUnreachable
 from rmqcluster.supervisor.agent.ports import Clock, Store
 
 UNSETTLED_SECONDS = 0.25  # how often Redis is read while something is changing
@@ -37,6 +37,7 @@ class Reading:
     trouble: str = ""  # why the last round failed
     fix: str = ""  # what the operator can do about that
     refused: bool = False  # Redis answered, but denied us access
+    unreachable: bool = False  # no connection could be made
     since: float = 0.0  # since when `view` has been present, or absent
     steady_since: float | None = None  # since when Redis has answered without a gap, and without being emptied
     claim_safe_until: float = 0.0  # until when our claim to found cannot have expired
@@ -268,6 +269,7 @@ class StoreWorker:
                 trouble=str(error),
                 fix=error.fix,
                 refused=isinstance(error, StoreRefused),
+                unreachable=isinstance(error, StoreUnreachable),
             )
             # A queued action must not be carried out late. The rules decide again after the next reading.
             self._acts.clear()

@@ -47,6 +47,7 @@ def status_of(snapshot: Snapshot, now: float, settings: Settings, *, names_clien
         store_address=settings.redis.address,
         store_trouble=observation.store_trouble,
         store_fix=observation.store_fix,
+        store_unreachable=observation.store_unreachable,
         store_lost_seconds=None if store else max(0.0, now - observation.store_since),
         last_contact_seconds=_last_contact(observation, now),
         views=peer_views,

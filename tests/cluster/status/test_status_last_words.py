@@ -40,7 +40,7 @@ def test_a_member_of_the_demo_advises_the_command_that_starts_a_silent_one():
 
 
 def test_without_redis_it_advises_the_command_that_starts_everything_once():
-    found = summarise(with_start_commands(replace(ON_DEMO, reports={ONE: WITHOUT_THREE[ONE]})))
+    found = summarise(with_start_commands(replace(ON_DEMO, reports={ONE: WITHOUT_THREE[ONE]}, store_unreachable=True)))
 
     assert found.do == ("Redis: start it: rmqcluster --demo up",)
 

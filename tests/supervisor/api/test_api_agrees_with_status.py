@@ -5,6 +5,7 @@ from html import escape
 from pathlib import Path
 
 import pytest
+import redis
 
 from rmqcluster.base.commands import Shell
 from rmqcluster.base.config.settings import Secret
@@ -15,7 +16,9 @@ from rmqcluster.cluster.status.model import Sources, Verdict
 from rmqcluster.cluster.status.summary import summarise
 from rmqcluster.cluster.status.text import status_text
 from rmqcluster.cluster.store import codec, fields
+from rmqcluster.cluster.store.trouble import translated
 from rmqcluster.deploy.rollout.survey import survey_of
+from rmqcluster.errors import StoreUnavailable, StoreUnreachable
 from rmqcluster.supervisor.api import operator_shell
 from rmqcluster.supervisor.api.document import status_of
 from rmqcluster.supervisor.api.page.document import login_url_of, page_html
@@ -74,6 +77,27 @@ def test_both_give_the_same_command_for_a_lost_member(hosting):
 
     assert words_of(page) == words_of(of_command(hosting, view))
     assert ("systemctl start" in str(page.do)) is (hosting is Hosting.HOSTS)
+
+
+@pytest.mark.parametrize("hosting", [Hosting.DEMO], indirect=True)
+@pytest.mark.parametrize(
+    ("error", "advice"),
+    [
+        (redis.ConnectionError("Connection refused"), "start it: rmqcluster --demo up"),
+        (redis.TimeoutError(), "check that it runs and is not overloaded"),
+        (redis.BusyLoadingError("Redis is loading the dataset in memory"), "wait"),
+    ],
+)
+def test_the_demos_page_advises_starting_redis_only_if_nothing_listens(hosting, error, advice):
+    with pytest.raises(StoreUnavailable) as raised, translated("redis:6379"):
+        raise error
+    snapshot = scenes.snapshot(store=None)
+    is_unreachable = isinstance(raised.value, StoreUnreachable)
+    observation = replace(snapshot.observation, store_fix=raised.value.fix, store_unreachable=is_unreachable)
+
+    page = status_of(replace(snapshot, observation=observation), scenes.NOW, settings_of_two(hosting))
+
+    assert f"Redis: {advice}" in page.do
 
 
 def test_both_show_an_unfinished_rollout(hosting):
