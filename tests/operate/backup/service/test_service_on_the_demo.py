@@ -28,6 +28,7 @@ pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(900)]
 KEY = BackupKey.generate()
 MIB = 2**20
 KILLS = 8
+AWAY_SECONDS = 600
 
 
 @pytest.fixture(scope="module")
@@ -161,6 +162,7 @@ def test_a_service_that_is_killed_at_random_moments_loses_no_point(demo, tmp_pat
     demo.home.api("DELETE", "queues/%2Ffog/deep")
 
 
+@pytest.mark.timeout(1500)
 def test_a_destination_that_is_away_full_or_damaged_costs_only_new_points(demo, tmp_path):
     def await_obstacle(words):
         def is_recorded():
@@ -173,11 +175,13 @@ def test_a_destination_that_is_away_full_or_damaged_costs_only_new_points(demo, 
         ends.enter_context(small_disk(tmp_path / "data", 64 * MIB))
         server, repository = ends.enter_context(vault(tmp_path))
         ends.enter_context(undisturbed_clients(demo))
-        ends.enter_context(instance(demo, server.settings))
+        service = ends.enter_context(instance(demo, server.settings))
         first = await_point(repository).summary.number
 
         server.stop()
         await_obstacle("the connection was refused")
+        with pytest.raises(subprocess.TimeoutExpired):
+            service.wait(AWAY_SECONDS)
         server.start()
         await_point(repository)
 
