@@ -4,9 +4,11 @@ import random
 import shlex
 from dataclasses import replace
 
+import click
 import pytest
 
 from rmqcluster.base.commands import Shell
+from rmqcluster.cli.main import cli
 from rmqcluster.cluster.core.history_days import in_order
 from rmqcluster.cluster.core.queues.purges import LossKind
 from rmqcluster.cluster.core.remarks import Code
@@ -228,6 +230,14 @@ def test_an_operators_operation_names_them_and_its_outcome():
     [incident] = read(begun, event(101, A, "refused", "it still runs", operation="one"))
     assert (incident.title, incident.by) == ("ann@laptop ran `forget c`", "ann@laptop")
     assert (incident.state, incident.ending) == ("unfinished", "Refused: it still runs.")
+
+
+@pytest.mark.parametrize("kind", ["apply", "prune", "grow", "spread"])
+def test_an_operation_is_named_by_a_command_that_exists(kind):
+    [incident] = read(operation(100, OPERATOR, kind))
+    name, *options = incident.title.split("`")[1].split()
+    command = cli.get_command(click.Context(cli), name)
+    assert set(options) <= {option for parameter in command.params for option in parameter.opts}
 
 
 def test_small_losses_of_one_account_are_one_entry_beside_its_large_one():

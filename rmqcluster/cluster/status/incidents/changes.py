@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from rmqcluster.base.commands import UP, Advice, DeployCommand
+from rmqcluster.base.commands import REMOVE_LEFTOVERS, UP, Advice, DeployCommand
 from rmqcluster.base.steps import steps
 from rmqcluster.base.text import is_node_name
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
@@ -18,6 +18,12 @@ COMMAND_CODES = frozenset({Code.COMMAND, Code.ROLLOUT})  # of the events that `c
 FINISH_ROLLOUT = steps(Advice("see what is left of it: ", DeployCommand("up --plan")), Advice("finish it: ", UP))
 SILENT_SECONDS = 60.0  # a rollout that has had no note for this long, and has reported no end, was interrupted
 _STOPPING = (OperationKind.STOP, OperationKind.DRAIN, OperationKind.RETIRE, OperationKind.RESTART_BROKER)
+_COMMANDS: dict[str, str] = {  # for the operations that do not have the name of the command that requests them
+    OperationKind.APPLY: "provision",
+    OperationKind.PRUNE: REMOVE_LEFTOVERS.words,
+    OperationKind.GROW: "queues --repair",
+    OperationKind.SPREAD: "rebalance --replicas",
+}
 _ENDS = ("done", "failed", "refused", "StartOver")
 _OUTCOMES = {CommandOutcome.DONE: "It finished.", CommandOutcome.INTERRUPTED: "It was interrupted."}
 
@@ -131,7 +137,7 @@ def _operation(start: Event, events: Sequence[Event]) -> IncidentDraft:
         draft = IncidentDraft(IncidentKind.NOTICE, start.at, None, title, list(events))
     else:
         by = who(start.actor)
-        command = f"{shown(kind, 60)} {member(subject)}".rstrip()
+        command = f"{_COMMANDS.get(kind, shown(kind, 60))} {member(subject)}".rstrip()
         draft = IncidentDraft(IncidentKind.CHANGE, start.at, None, f"{by} ran `{command}`", list(events), by=by)
         draft.may_stop_members = kind in _STOPPING
     if end := next((event for event in reversed(events) if event.kind in _ENDS), None):
