@@ -74,7 +74,7 @@ class Broker:
         return [(loss.kind, loss.vhost, loss.queue, loss.messages, loss.account) for loss in found]
 
 
-@pytest.fixture(scope="module", params=["4.2", "3.10"])
+@pytest.fixture(scope="module", params=[None, "3.10"], ids=["chosen", "3.10"])
 def broker(request):
     with ExitStack() as closing:
         cluster = Cluster.formed(1, request.param)
