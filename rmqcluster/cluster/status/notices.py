@@ -36,7 +36,8 @@ def change(picture: Picture) -> Iterator[Note]:
 def unfinished(picture: Picture) -> Iterator[Note]:
     """Report a rollout that has stopped half-way. Other checks report what it has left out of service."""
     if picture.unfinished_rollout is not None:
-        yield Note(f"UNFINISHED {picture.unfinished_rollout}", do=FINISH_ROLLOUT, harmless=True, essential=True)
+        reason = f"UNFINISHED {picture.unfinished_rollout}"
+        yield Note(reason, do=FINISH_ROLLOUT, harmless=True, essential=True, is_last_resort=True)
 
 
 def versions(picture: Picture) -> Iterator[Note]:

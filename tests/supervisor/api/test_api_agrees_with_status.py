@@ -111,6 +111,12 @@ def test_both_show_an_unfinished_rollout(hosting):
     assert page_html(page, TWO, (), 3, 0, outside=False).count(escape(UNFINISHED)) == 1
 
 
+def test_a_lost_member_is_advised_on_before_an_unfinished_rollout():
+    found = of_command(Hosting.DEMO, reading(Hosting.DEMO, running=(ONE, TWO), unfinished=UNFINISHED))
+
+    assert [found.do[position].commands[0].words for position in (0, -1)] == ["start 3", "up --plan"]
+
+
 def test_a_rollout_that_runs_hides_the_unfinished_one_that_it_continues():
     view = reading(Hosting.SWARM, unfinished=UNFINISHED, change=ChangeNote("up: step 1 of 2"))
 
