@@ -1,22 +1,26 @@
 """The page never shows more than is known now, whatever happens to its member, the network or the tab."""
 
 import re
+import time
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from rmqcluster.base.config.settings import TlsMode, TlsSettings
+from rmqcluster.cluster.core.progress import COPY, WorkProgress
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.deploy.pki import local
 from rmqcluster.deploy.pki.model import Leaf
-from tests.page.page_checks import PATIENCE_MS, assert_everybody_can_use, await_refreshes, await_verdict, signs
+from tests.page.page_checks import assert_everybody_can_use, await_refreshes, await_verdict, signs
 from tests.page.served_member import ServedMember, healthy
 from tests.support.builders.history_builder import all_serve, loss, loss_event
 from tests.support.builders.scenes import TOKEN, settings
 from tests.support.builders.status_builder import A, B, C, said, store, view, without_c
+from tests.support.common import PATIENCE_SECONDS
 
 # Headless Chromium hides no tab, so this does what a browser does then.
 SET_HIDDEN = """isHidden => {
@@ -32,7 +36,7 @@ def address(member: ServedMember) -> str:
 
 
 def assert_nothing_is_claimed(page: Page, cause: str = "no answer") -> None:
-    expect(page.get_by_role("alert")).to_contain_text(cause, timeout=PATIENCE_MS)
+    expect(page.get_by_role("alert")).to_contain_text(cause)
     assert page.locator("h1").inner_text().startswith("UNKNOWN")
     assert page.title() == "? unknown - rmqcluster"
     assert signs(page) == ["?", "?", "?"]
@@ -53,7 +57,7 @@ def test_the_page_of_a_dead_member_claims_nothing_until_that_is_back(page: Page,
     member.finish_starting()
     await_verdict(page, "HEALTHY")
     expect(page.get_by_role("alert")).to_be_empty()
-    expect(page.locator(".members")).to_contain_text("leads 10 queues", timeout=PATIENCE_MS)
+    expect(page.locator(".members")).to_contain_text("leads 10 queues")
     assert signs(page) == ["✓", "✓", "✓"]
 
 
@@ -99,16 +103,29 @@ def test_after_a_thaw_the_cards_and_the_queues_agree_with_the_headline(page: Pag
     """The broker's statistics still miss the replicas."""
     member.online = [A, B]
     member.observe(without_c())
-    expect(page.locator(".members li").last).to_contain_text("10 replicas do not run", timeout=PATIENCE_MS)
+    expect(page.locator(".members li").last).to_contain_text("10 replicas do not run")
     member.queue_count = 1
-    expect(page.locator(".members li").last).to_contain_text("1 replica does not run", timeout=PATIENCE_MS)
+    expect(page.locator(".members li").last).to_contain_text("1 replica does not run")
     expect(page.get_by_text("leads 1 queue", exact=True)).to_be_visible()
 
     member.observe(healthy())
     await_verdict(page, "HEALTHY")
     assert "replica" not in page.locator("main").inner_text()
-    expect(page.locator("#queues")).to_contain_text("none of 1 queue,", timeout=PATIENCE_MS)
+    expect(page.locator("#queues")).to_contain_text("none of 1 queue,")
     assert "replica" not in page.locator("main").inner_text()
+
+
+def test_a_status_that_keeps_changing_does_not_hold_up_the_queues(page: Page, member: ServedMember) -> None:
+    expect(page.locator("#queues")).to_contain_text("none of 10 queues")
+    member.queue_count = 11
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    copied = count()
+
+    while "none of 11 queues" not in page.locator("#queues").inner_text():
+        assert time.monotonic() < deadline
+        copy = WorkProgress(C, COPY, done=next(copied), total=1_000_000)
+        with page.expect_request("**/?refresh"):
+            member.observe(store({A: replace(said(A), progress=(copy,)), B: said(B), C: said(C)}))
 
 
 @pytest.fixture
@@ -130,7 +147,7 @@ def test_behind_the_login_and_tls_it_is_the_same_page(browser: Browser, guarded:
     with browser.new_context(ignore_https_errors=True, http_credentials={"username": "a", "password": TOKEN}) as known:
         page = known.new_page()
         page.goto(f"https://127.0.0.1:{port}/")
-        expect(page.locator("#queues")).to_contain_text("counted by", timeout=PATIENCE_MS)
+        expect(page.locator("#queues")).to_contain_text("counted by")
         guarded.observe(without_c())
         await_verdict(page, "DEGRADED")
         page.get_by_role("link", name="All incidents").click()
@@ -141,3 +158,14 @@ def test_behind_the_login_and_tls_it_is_the_same_page(browser: Browser, guarded:
         guarded.kill()
         assert_nothing_is_claimed(page)
         expect(page.locator(".do a").first).to_have_attribute("href", f"https://b:{port}/")
+
+
+def test_it_stays_current_with_the_login_in_its_address(browser: Browser, guarded: ServedMember) -> None:
+    """That is how a wall display logs in. A browser refuses to fetch anything relative to such an address."""
+    with browser.new_context(ignore_https_errors=True) as display:
+        page = display.new_page()
+        page.goto(f"https://a:{TOKEN}@127.0.0.1:{guarded.settings.http_login_port}/")
+        guarded.observe(without_c())
+
+        await_verdict(page, "DEGRADED")
+        expect(page.locator("#queues")).to_contain_text("counted by")

@@ -11,9 +11,13 @@ const main = document.querySelector("main"), silenceBanner = document.getElement
 const queues = document.getElementById("queues");
 let lastTitle = document.title, announcedTitle = lastTitle, unknownView = document.querySelector("template");
 let lastAnswerTime = Date.now(), failure = "";
-let isLooking = false, isCounting = false, lookAgainTime = 0, pageTimer = 0, queuesTimer = 0, eventStream;
+let isLooking = false, lookAgainTime = 0, pageTimer = 0, eventStream;
+let isCounting = false, countAgainTime = Infinity, queuesTimer = 0;
 
 const keyOf = (node) => node.dataset?.key || node.id;
+
+// A browser refuses a relative address if that of the page has a login in it.
+const request = (path) => fetch(location.origin + path, { signal: AbortSignal.timeout(TIMEOUT_MS) });
 
 // Change the DOM node `current` so that it equals `wanted`. Children are paired by their key, or else in order.
 function become(current, wanted) {
@@ -66,7 +70,7 @@ async function look() {
   lookIn(POLL_MS);
   const requestTime = Date.now();
   try {
-    const response = await fetch("/?refresh", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const response = await request("/?refresh");
     const text = await response.text(), page = new DOMParser().parseFromString(text, "text/html");
     const isText = response.headers.get("Content-Type")?.startsWith("text/plain");
     if (!response.ok || !page.querySelector("#silent")) failure = isText ? text : `HTTP status ${response.status}`;
@@ -104,7 +108,7 @@ function line(tag, text) {
 const counted = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
 
 async function read(path) {
-  const response = await fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
+  const response = await request(path).catch(() => {
     throw new Error("unknown: no answer");
   });
   if (!response.ok) throw new Error(await response.text());
@@ -159,7 +163,10 @@ async function repeat(refresh) {
   setTimeout(repeat, 4000 + 2000 * Math.random(), refresh);
 }
 
+// Count the queues after this time, unless that is due sooner.
 function countIn(milliseconds) {
+  if (performance.now() + milliseconds >= countAgainTime) return;
+  countAgainTime = performance.now() + milliseconds;
   clearTimeout(queuesTimer);
   queuesTimer = setTimeout(count, milliseconds);
 }
@@ -188,6 +195,7 @@ function showQueues(report) {
 
 // Show the queues, and on each member's card its leaders or stopped replicas.
 async function count() {
+  countAgainTime = Infinity;
   countIn(isCounting ? 500 : 20000);
   if (document.hidden || isCounting) return;
   isCounting = true;
@@ -215,7 +223,7 @@ async function count() {
 function follow() {
   if (eventStream) eventStream.close();
   if (document.hidden) return;
-  eventStream = new EventSource("/events");
+  eventStream = new EventSource(location.origin + "/events");
   for (const kind of ["status", "history"]) {
     eventStream.addEventListener(kind, () => lookIn(100 * Math.random())); // The delay keeps pages from asking at once.
   }
