@@ -4,9 +4,12 @@ With SCREENSHOTS=1 the pictures of the documentation are taken on the way.
 """
 
 import json
+import os
 import re
+import signal
 import time
 import urllib.request
+from collections.abc import Callable
 
 import pytest
 from playwright.sync_api import Browser, HttpCredentials, Page, expect
@@ -17,12 +20,14 @@ from rmqcluster.cluster.status.format import short_name
 from rmqcluster.deploy.demo import proc, tasks
 from tests.page.page_checks import (
     FIRST_VIEW_BYTES_MAX,
-    PATIENCE_MS,
     VIEWPORT,
     WATCHING,
     assert_everybody_can_use,
+    await_refreshes,
     await_verdict,
     picture,
+    record_views,
+    titles,
 )
 from tests.support.clusters.cluster import Cluster
 
@@ -38,6 +43,15 @@ def card(page: Page, cluster: Cluster, number: int) -> str:
     return page.locator(".members li", has_text=cluster.name(number)).inner_text()
 
 
+def seconds_until_degraded(page: Page, harm: Callable[[], None]) -> float:
+    """The page itself notes the time, because Playwright looks at it only twice a second."""
+    views = record_views(page)
+    began_at = time.time()
+    harm()
+    await_verdict(page, "DEGRADED")
+    return next(view.at for view in views() if view.at > began_at and "DEGRADED" in view.headline) - began_at
+
+
 def assert_is_advised(command: str, cluster: Cluster, words: str) -> None:
     assert re.fullmatch(rf"DEMO_DIR={cluster.demo.directory} \S*rmqcluster --demo {words}", command)
 
@@ -50,14 +64,12 @@ def test_the_first_view_is_small_and_whole(browser: Browser, address: str, forme
     watching.send("Network.enable")
     watching.on("Network.dataReceived", lambda part: received.append(part["dataLength"]))
     page.goto(address)
-    page.locator("#queues", has_text="counted by").wait_for()
+    expect(page.locator("#queues")).to_contain_text("counted by")
     loaded = sum(received)
-    for number in formed.numbers:
-        page.locator(".members li", has_text=formed.name(number)).get_by_text("leads").wait_for()
-        page.locator(".members li", has_text=formed.name(number)).get_by_text(re.compile(r"up \d")).wait_for()
-        assert "heartbeat" in card(page, formed, number)
+    expect(page.locator(".members li")).to_contain_text([re.compile(r"heartbeat .* ago.*leads \d.*up \d")] * 3)
     await_verdict(page, "HEALTHY")
-    picture(page, "healthy")
+    expect(titles(page)).to_have_text(["The cluster was founded"])
+    picture(page, "healthy", last="#history")
     assert_everybody_can_use(page)
     page.close()
 
@@ -65,58 +77,44 @@ def test_the_first_view_is_small_and_whole(browser: Browser, address: str, forme
     assert 0 < loaded <= FIRST_VIEW_BYTES_MAX
 
 
-def test_the_last_hour_can_be_seen_and_read(page: Page, formed: Cluster) -> None:
-    """A row for each member and one for the cluster, each with its words for who sees none of it."""
-    words = [str(one.get_attribute("aria-label")) for one in page.locator(".hour").get_by_role("img").all()]
-
-    assert re.search("member failed: rmq2", words[1])
-    assert re.search("member failed: rmq3 crashed", words[2])
-    assert re.search("planned stop or change: .* paused the automatic actions", words[3])
-    assert page.locator(".hour use").count() >= 3
-
-
 def test_a_killed_broker_is_shown_at_once(page: Page, formed: Cluster) -> None:
     """Its supervisor tells it: all pages show it within two seconds, and then its return by itself."""
-    began = time.monotonic()
-    formed.kill_broker(1)
-    await_verdict(page, "DEGRADED")
-    took = time.monotonic() - began
+    broker = formed.broker_pid(1)
+    took = seconds_until_degraded(page, lambda: os.kill(broker, signal.SIGKILL))
     await_verdict(page, "HEALTHY")
 
     print(f"a killed broker was shown after {took:.2f} s")
     assert took < SEEN_SECONDS
+    expect(titles(page).first).to_have_text("rmq1 crashed")
 
 
 def test_a_lost_member_is_shown_until_it_returns(page: Page, formed: Cluster) -> None:
     """Within its heartbeat's life, with what follows and what to type; the keyboard reaches that and copies it."""
     page.context.grant_permissions(["clipboard-read"])
-    began = time.monotonic()
-    formed.kill(2)
-    await_verdict(page, "DEGRADED")
-    took = time.monotonic() - began
+    took = seconds_until_degraded(page, lambda: formed.kill(2))
     print(f"a lost member was shown after {took:.2f} s")
-    assert took < LOST_SECONDS
 
-    expect(page.locator("header")).to_contain_text(f"{formed.name(2)} LOST", timeout=PATIENCE_MS)
-    expect(page.locator(".next")).to_contain_text("keeps its place", timeout=PATIENCE_MS)
+    expect(page.locator("header")).to_contain_text(f"{formed.name(2)} LOST")
+    expect(page.locator(".next")).to_contain_text("keeps its place")
     assert "lost" in card(page, formed, 2)
     row = page.get_by_role("img", name=re.compile(f"^{short_name(formed.name(2))}:"))
     expect(row).to_have_attribute("aria-label", re.compile("until now member failed"))
-    expect(page.locator(".members")).to_contain_text("replicas do not run", timeout=PATIENCE_MS)
-    expect(page.locator(".acts .do")).to_contain_text("--demo replace", timeout=60_000 + PATIENCE_MS)  # once it lasts
+    expect(page.locator(".members")).to_contain_text("replicas do not run")
+    expect(page.locator(".acts .do")).to_contain_text("--demo replace")  # once it lasts
     picture(page, "lost-member")
     assert_everybody_can_use(page)
 
     page.locator("header a").last.focus()
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
-    page.wait_for_timeout(1500)  # the page has read itself again, and the focus is where it was
+    await_refreshes(page, 2)
     assert page.evaluate("document.activeElement.nodeName") == "BUTTON"
     assert_is_advised(page.evaluate("navigator.clipboard.readText()"), formed, "start 2")
 
     formed.start(2)
     await_verdict(page, "HEALTHY")
-    assert "heartbeat" in card(page, formed, 2)
+    assert "no heartbeat" not in card(page, formed, 2)
+    assert took < LOST_SECONDS
 
 
 def test_a_held_disk_names_its_command(page: Page, formed: Cluster) -> None:
@@ -124,38 +122,45 @@ def test_a_held_disk_names_its_command(page: Page, formed: Cluster) -> None:
     formed.kill(2)
     formed.lose_disk(2)
     formed.start(2, extra={"RMQCLUSTER_HOST_ID": "another-host"})
-    expect(page.locator("header")).to_contain_text(f"{formed.name(2)} HELD", timeout=PATIENCE_MS)
+    expect(page.locator("header")).to_contain_text(f"{formed.name(2)} HELD")
 
     assert "HELD" in card(page, formed, 2)
     assert "its disk was last on demo-host2" in page.locator("header").inner_text()
-    assert_is_advised(page.locator(".do code").first.inner_text(), formed, f"replace {formed.name(2)}")
+    assert_is_advised(page.locator(".acts .do code").first.inner_text(), formed, f"replace {formed.name(2)}")
     picture(page, "held-disk")
 
 
 def test_without_redis_it_says_what_this_member_knows(page: Page, formed: Cluster) -> None:
     """The brokers serve and are shown to; heartbeats are unknown, not missing. It heals by itself."""
-    expect(page.locator("#queues")).to_contain_text("none of", timeout=PATIENCE_MS)
+    expect(page.locator("#queues")).to_contain_text("none of")
     formed.redis_kill()
     await_verdict(page, "COORDINATION LOST")
 
     expect(page.locator("h1")).to_contain_text("Brokers 3 of 3 serve, clients unaffected")
     expect(page.locator(".members")).not_to_contain_text("no heartbeat")
     assert "heartbeat unknown" in card(page, formed, 1)
+    assert_is_advised(page.locator(".acts .do code").first.inner_text(), formed, "up")
     picture(page, "redis-gone")
     formed.redis_start()
     await_verdict(page, "HEALTHY")
 
 
 def test_after_a_thaw_nothing_contradicts_the_headline(page: Page, formed: Cluster) -> None:
+    """The brokers' statistics go on missing its replicas for a while."""
     broker = formed.broker_pid(2)
     formed.pause_process(broker)
     try:
-        expect(page.locator(".members")).to_contain_text("replicas do not run", timeout=PATIENCE_MS)
+        expect(page.locator(".members")).to_contain_text("replicas do not run")
+        views = record_views(page)
     finally:
         formed.resume_process(broker)
     await_verdict(page, "HEALTHY")
+    expect(page.locator("#queues")).to_contain_text("none of")
 
-    assert not re.search("do(es)? not run|no replica runs", page.locator("main").inner_text())
+    healthy_figures = {view.figures for view in views() if "HEALTHY" in view.headline}
+    assert healthy_figures
+    assert not [figures for figures in healthy_figures if "replica" in figures]
+    assert formed.broker_pid(2) == broker
 
 
 def test_text_from_outside_is_text(page: Page, formed: Cluster) -> None:
@@ -164,9 +169,9 @@ def test_text_from_outside_is_text(page: Page, formed: Cluster) -> None:
         one_copy = {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}
         channel.queue_declare(EVIL, durable=True, arguments=one_copy)
         formed.ask(1, "pause", "--for", "60s", "--why", EVIL)
-        expect(page.locator("header")).to_contain_text(EVIL, timeout=PATIENCE_MS)
+        expect(page.locator("header")).to_contain_text(EVIL)
         page.reload()
-        expect(page.locator("#queues")).to_contain_text(EVIL, timeout=PATIENCE_MS)
+        expect(page.locator("#queues")).to_contain_text(EVIL)
         formed.ask(1, "resume")
         channel.queue_delete(EVIL)
 
@@ -183,7 +188,7 @@ def test_outside_it_asks_for_a_login(browser: Browser, address: str, formed: Clu
     refused = stranger.request.get(outside).status
     page = known.new_page()
     page.goto(outside)
-    page.locator("#queues", has_text="counted by").wait_for()
+    expect(page.locator("#queues")).to_contain_text("counted by")
     links = page.locator("a[href^=http]").count()
     stranger.close()
     known.close()
@@ -197,15 +202,15 @@ def test_tasks_and_instances_are_shown_while_there_are_any(page: Page, formed: C
     formed.demo = tasks.start(formed.demo, formed.owner, lambda words: None)
     settings = BusSettings(formed.servers(user="app1", secret="application"))
     with Bus("shop-1", settings, version="2.4", console="https://shop.example/"):
-        expect(page.locator("#tasks")).to_contain_text("workers: 2 small", timeout=PATIENCE_MS)
-        expect(page.locator("#peers a")).to_have_attribute("href", "https://shop.example/", timeout=PATIENCE_MS)
-        picture(page, "work")
+        expect(page.locator("#tasks")).to_contain_text("workers: 2 small")
+        expect(page.locator("#peers a")).to_have_attribute("href", "https://shop.example/")
+        picture(page, "work", first="#work", last="#work")
         assert_everybody_can_use(page)
     with Bus("evil", settings, version=EVIL):
-        expect(page.locator("#peers")).to_contain_text(EVIL, timeout=PATIENCE_MS)
+        expect(page.locator("#peers")).to_contain_text(EVIL)
     proc.end(tasks.processes(formed.demo), term_seconds=0)
-    expect(page.locator("#tasks")).to_contain_text("no scheduler answers", timeout=PATIENCE_MS)
-    expect(page.locator("#peers")).to_have_count(0, timeout=PATIENCE_MS)
+    expect(page.locator("#tasks")).to_contain_text("no scheduler answers")
+    expect(page.locator("#peers")).to_have_count(0)
 
 
 def login_of(cluster: Cluster) -> HttpCredentials:

@@ -8,27 +8,26 @@ import re
 import signal
 import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from rmqcluster.deploy.demo import backups
 from rmqcluster.deploy.demo.state import HOST
-from tests.page.page_checks import PATIENCE_MS, PHONE, assert_everybody_can_use, await_verdict, signs, titles
+from tests.page.page_checks import (
+    PHONE,
+    assert_everybody_can_use,
+    await_verdict,
+    photograph,
+    record_views,
+    signs,
+    titles,
+)
 from tests.support import night
 from tests.support.clusters.typed_demo import COMMAND_SECONDS, TypedDemo, typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1800)]
-
-# Notes each state that the page shows from now on: the symbols on the cards, and the advice.
-RECORD_STATES = """() => {
-    window.states = new Set();
-    const texts = selector => [...document.querySelectorAll(selector)].map(part => part.textContent).join("");
-    new MutationObserver(() => states.add(texts(".members li > i") + " " + texts(".acts .do")))
-        .observe(document.querySelector("main"), { subtree: true, childList: true, characterData: true });
-}"""
 
 
 @pytest.fixture(scope="module")
@@ -49,20 +48,15 @@ def page(browser: Browser, demo: TypedDemo) -> Iterator[Page]:
         yield opened
 
 
-def photograph(page: Page, name: str) -> None:
-    if directory := os.environ.get("PHONE_SCREENSHOTS"):
-        page.screenshot(path=Path(directory) / f"{name}.png", full_page=True)
-
-
 def test_the_page_alone_tells_the_night_in_order(page: Page, demo: TypedDemo) -> None:
     """It is open all night, so it also outlives the restart of its own member."""
     night.live_through_a_night(demo)
     await_verdict(page, "HEALTHY")
-    expect(page.locator("#backup")).to_contain_text(re.compile("last restore point.*only on host"), timeout=PATIENCE_MS)
+    expect(page.locator("#backup")).to_contain_text(re.compile("last restore point.*only on host"))
     photograph(page, "morning")
 
     newest_first = [re.compile(re.escape(words)) for _, words in reversed(night.NIGHT)]
-    expect(titles(page)).to_contain_text(newest_first, timeout=PATIENCE_MS)
+    expect(titles(page)).to_contain_text(newest_first)
     expect(page.locator("header")).to_contain_text("4 failures or losses in the last 24 hours")
     expect(page.locator("#history .do code")).to_contain_text(f"restore --queue {night.QUEUE}")
     *rows, _ = [row.get_attribute("aria-label") or "" for row in page.locator(".hour").get_by_role("img").all()]
@@ -79,14 +73,13 @@ def test_the_page_alone_tells_the_night_in_order(page: Page, demo: TypedDemo) ->
 
 
 def test_a_killed_member_gets_the_command_of_status_and_no_false_advice(page: Page, demo: TypedDemo) -> None:
-    page.evaluate(RECORD_STATES)
+    views = record_views(page)
     demo.run("--demo", "kill", "3")
     command = page.locator(".acts .do code").first
-    expect(command).to_contain_text("--demo start 3", timeout=PATIENCE_MS)
+    expect(command).to_contain_text("--demo start 3")
     photograph(page, "lost-member")
 
-    states = page.evaluate("[...states]")
-    assert not [state for state in states if "network" in state or re.match("(.[^✓]|[^✓].)✓", state)]
+    assert not [view for view in views() if "network" in view.to_do or re.match("(.[^✓]|[^✓].)✓", view.signs)]
     assert "--demo start 3" in demo.run("--demo", "status", code=1)
     new_terminal = {"PATH": os.defpath}
     subprocess.run(["sh", "-c", command.inner_text()], env=new_terminal, timeout=COMMAND_SECONDS, check=True)
@@ -110,5 +103,5 @@ def test_an_interrupted_restart_is_shown_as_unfinished(page: Page, demo: TypedDe
         restart.send_signal(signal.SIGINT)
         restart.wait(PATIENCE_SECONDS)
 
-    expect(page.locator("header")).to_contain_text(re.compile("UNFINISHED.*rolling restart"), timeout=PATIENCE_MS)
+    expect(page.locator("header")).to_contain_text(re.compile("UNFINISHED.*rolling restart"))
     photograph(page, "interrupted-restart")
