@@ -25,6 +25,7 @@ from rmqcluster.supervisor.api.page.words import SIGNS, loud, sentences, where_h
 from rmqcluster.supervisor.api.page.workload import room_section, warned_queues, warnings_section
 
 POLICY = policy(STATUS_SCRIPT)
+ACTORS = {"NEXT": "happens by itself", "DO": "is up to you"}  # what tells these boxes apart for a new reader
 RELOAD = '<noscript><meta http-equiv="refresh" content="5"></noscript>'
 
 
@@ -156,7 +157,8 @@ def _acts(status: Status, where: str) -> str:
 
 def _act(title: str, css_class: str, content: str, where: str) -> str:
     """Return one of those boxes. If it has a command to copy, it also says where to type it."""
-    return f'<div class="{css_class}"><dt>{escape(title)}</dt><dd>{content}{where_hint(content, where)}</dd></div>'
+    label = escape(title) + (f" <small>{ACTORS[title]}</small>" if title in ACTORS else "")
+    return f'<div class="{css_class}"><dt>{label}</dt><dd>{content}{where_hint(content, where)}</dd></div>'
 
 
 def _identity(status: Status, node: str) -> str:
