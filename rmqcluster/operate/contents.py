@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.cluster.status.format import aligned
 from rmqcluster.cluster.status.queue_problems import ready_in_words
@@ -12,7 +13,7 @@ RIGHTS = ("USER", "VHOST", "CONFIGURE", "WRITE", "READ")
 
 def tables(client: ManagementClient) -> str:
     """Return two tables as text: one of the queues, and one of the permissions."""
-    queues = client.rows("/api/queues")
+    queues, _ = read_despite_statistics(client.rows, "/api/queues")
     permissions = client.rows("/api/permissions")
     permission_rows = [tuple(str(permission[name.lower()]) or "-" for name in RIGHTS) for permission in permissions]
     sections = ((QUEUES, map(_queue, queues)), (RIGHTS, permission_rows))

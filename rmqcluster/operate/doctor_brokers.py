@@ -95,7 +95,7 @@ def management_api(session: Session, view: StoreView | None) -> list[Finding]:
             ]
         return [Finding(MANAGEMENT, Level.UNKNOWN, shown(str(error)))]
     if not has_statistics:
-        problem = f"that of {node} answers, but its statistics did not within {READ_SECONDS:g} s"
+        problem = f"that of {node} answers, but its statistics do not"
         fix = Advice("if that lasts, restart the statistics; clients do not notice:  ", RESTART_STATISTICS)
         return [Finding(MANAGEMENT, Level.WARN, f"{problem}: `queues` shows no consumers, and the console hangs", fix)]
     if as_mapping(overview).get("disable_stats") is True:

@@ -13,6 +13,7 @@ from functools import partial
 from itertools import islice
 from typing import Any, Protocol
 
+from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.base.commands import Command, ToolCommand, shell_word
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
@@ -132,7 +133,7 @@ class _Queues:
         cannot be read it is infinite too, or 0 if `messages` is.
         """
         with suppress(RmqclusterError, KeyError):
-            row = self._admin.get(api_path("queues", queue["vhost"], queue["name"]))
+            row, _ = read_despite_statistics(self._admin.get, api_path("queues", queue["vhost"], queue["name"]))
             if row["messages_ready"] >= messages:
                 return float(row["message_bytes_ready"])
         return math.inf if messages else 0

@@ -12,7 +12,7 @@ from dataclasses import asdict
 from http import HTTPStatus
 from threading import Lock, Thread
 
-from rmqcluster.base.broker_statistics import read_despite_statistics
+from rmqcluster.base.broker_statistics import FEW_STATISTICS, read_despite_statistics, without_statistics
 from rmqcluster.cluster.core import bus_peers
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.queue_problems import PATH, Problem, by_member, queues_of
@@ -138,8 +138,10 @@ class _QueueList:
 
     def _ask(self, path: str) -> object:
         for_statistics = max(STATISTICS_SECONDS_MIN, STATISTICS_SECONDS_PER_QUEUE * self._count)
-        answer = self._broker(path, min(for_statistics, QUEUES_SECONDS) if path == PATH else QUEUES_SECONDS)
-        self._count = len(answer) if isinstance(answer, list) else 0
+        is_plain = path == without_statistics(PATH)
+        answer = self._broker(path, QUEUES_SECONDS if is_plain else min(for_statistics, QUEUES_SECONDS))
+        if path != FEW_STATISTICS:
+            self._count = len(answer) if isinstance(answer, list) else 0
         return answer
 
 
