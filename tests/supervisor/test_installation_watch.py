@@ -11,7 +11,7 @@ from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.supervisor.run.installation import InstallationWatch
+from rmqcluster.supervisor.run.installation import SEARCH_SECONDS, InstallationWatch
 from tests.support.builders.status_builder import A, B, C, said, status, store
 
 
@@ -23,14 +23,19 @@ class UpgradedMember:
         self.broker = SimpleNamespace(pid=100, scripts=find())
         self.runner = Mock(run=Mock(return_value=Completed(0)))
         self.ctl = Ctl(Settings(A, Secret("cookie")), self.runner, find(), {})
-        self.follow = InstallationWatch(find, find(), self.broker, self.ctl, Mock()).follow
+        self.now = 0.0
+        self.follow = InstallationWatch(find, find(), self.broker, self.ctl, Mock(), lambda: self.now).follow
 
     def install(self, version):
         shutil.rmtree(self.directory, ignore_errors=True)
+        self.add(version)
+
+    def add(self, version):
         scripts = self.directory / f"rabbitmq_server-{version}/sbin"
         scripts.mkdir(parents=True)
         for name in ("rabbitmq-server", "rabbitmq-env"):
             (scripts / name).touch()
+        (self.directory / "rabbitmq-server").unlink(missing_ok=True)
         (self.directory / "rabbitmq-server").symlink_to(scripts / "rabbitmq-server")
 
 
@@ -49,6 +54,19 @@ def test_the_tools_follow_at_once_and_the_broker_when_it_is_down(member):
 
     member.broker.pid = None
     assert (member.follow(), member.broker.scripts.version) == (None, "4.2.6")
+
+
+def test_a_version_beside_the_running_one_is_found_later_but_before_any_boot(member):
+    member.follow()
+    member.add("4.2.6")
+    assert member.follow() is None
+
+    member.now += SEARCH_SECONDS
+    assert member.follow() == "4.2.6"
+
+    member.add("4.2.7")
+    member.broker.pid = None
+    assert (member.follow(), member.broker.scripts.version) == (None, "4.2.7")
 
 
 def test_another_series_also_needs_a_new_supervisor(member):
