@@ -19,6 +19,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.broker.conf import tls_hello
 from rmqcluster.broker.conf.operator_conf import ConfSetting
 from rmqcluster.broker.conf.plugin_listeners import MQTT, STOMP
 from rmqcluster.cluster.core.admission import AGENT_REQUEST, DROPPED_STATUS, WITNESS_PATH
@@ -92,10 +93,19 @@ _PROBES = """\
 # A member gets no new clients while its broker misses two requests in a row, or its supervisor says so.
 # The requests go to the management port, since the broker would log each one on a port for clients.
 backend probes
+{check}\
+    default-server check inter {interval}ms fastinter 20ms fall 2 rise 2
+    default-server agent-check agent-inter 1s agent-send "{request}\\n"
+"""
+_HTTP_CHECK = """\
     option httpchk OPTIONS /
     http-check expect status 200-599
-    default-server check inter {interval}ms fastinter 20ms fall 2 rise 2{tls}
-    default-server agent-check agent-inter 1s agent-send "{request}\\n"
+"""
+_TLS_CHECK = f"""\
+    # The broker has to answer a TLS ClientHello. A whole handshake would cost both sides several times as much.
+    option tcp-check
+    tcp-check send-binary {tls_hello.client_hello().hex()}
+    tcp-check expect rbinary ^{tls_hello.ANSWER_START.hex()}
 """
 _WITNESSES = """\
 # The supervisors know whether the brokers have dropped another member. Those of members that get new clients are
@@ -267,8 +277,8 @@ def _members(setup: ProxySetup) -> Iterator[str]:
 
 
 def _probes(setup: ProxySetup) -> Iterator[str]:
-    tls = " check-ssl verify none # nothing secret is sent" if setup.is_management_tls else ""
-    yield _PROBES.format(interval=CHECK_MILLISECONDS, tls=tls, request=AGENT_REQUEST)
+    check = _TLS_CHECK if setup.is_management_tls else _HTTP_CHECK
+    yield _PROBES.format(check=check, interval=CHECK_MILLISECONDS, request=AGENT_REQUEST)
     for member in setup.members:
         yield f"    server {member.name} {member.host}:{member.management_port} agent-port {member.http_port}\n"
 
