@@ -41,6 +41,7 @@ LOCAL = ("127.0.0.1", "::1", "::ffff:127.0.0.1")
 BUFFER_BYTES = 64 * 1024  # the send buffer of a listener's socket, which limits how much it can leave unread
 
 CLOSE_SECONDS = 1.0  # a proxy that has its response closes at once, and one that times out does so later than this
+_AGENT_LINE = f"{AGENT_REQUEST}\n".encode()
 
 
 class Connections:
@@ -109,6 +110,14 @@ def _shut(connection: socket.socket) -> None:
         return  # the connection has already ended
 
 
+def _has_agent_check(connection: socket.socket) -> bool:
+    """Tell, without waiting or consuming anything, whether the whole line of an agent check has arrived."""
+    try:
+        return connection.recv(len(_AGENT_LINE), socket.MSG_PEEK | socket.MSG_DONTWAIT) == _AGENT_LINE
+    except OSError:
+        return False
+
+
 class HttpServer(ThreadingHTTPServer):
     """A server with one thread for each connection, which passes every valid request to the function `respond`."""
 
@@ -161,6 +170,18 @@ class HttpServer(ThreadingHTTPServer):
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
         return self.connections.admit(request, client_address[0])
+
+    def process_request(self, request: Any, client_address: Any) -> None:
+        """Serve a connection on a new thread, or at once if HAProxy's agent check has already arrived on it.
+
+        Every proxy sends that check each second, and a thread would cost more than the answer.
+        """
+        if self.for_proxy is None or not _has_agent_check(request):
+            super().process_request(request, client_address)
+            return
+        request.recv(len(_AGENT_LINE))
+        request.send(f"{self.for_proxy()}\n".encode(), socket.MSG_DONTWAIT)
+        self.shutdown_request(request)
 
     def is_called(self, host: str) -> bool:
         """Tell whether this Host header is an accepted name for this server.
