@@ -1,8 +1,8 @@
 """The objects of a repository: their names, and how they are encrypted and checked. Pure.
 
-    format.json           the format's number and the key's fingerprint, in plain text
-    points/NUMBER         a point's manifest, which is written last and never changed; see `manifests.py`
-    packs/NUMBER-RANDOM   blobs, or a part of a document, uploaded for the point NUMBER and shared with later ones
+    format.json                  the format's number and the key's fingerprint, in plain text
+    points/NUMBER                a point's manifest, which is written last and never changed; see `manifests.py`
+    packs/NUMBER-RANDOM-ORIGIN   blobs, or a part of a document, uploaded for the point NUMBER; later ones share it
 
 Manifests and packs are compressed with zlib and then encrypted with age. A manifest contains its own name, and the
 SHA-256 of everything that it needs. So no object can stand in for another.
@@ -13,6 +13,7 @@ import json
 import re
 import secrets
 import zlib
+from datetime import datetime
 from typing import NamedTuple
 
 from rmqcluster.base.strict_json import parse_json
@@ -24,7 +25,7 @@ LABEL = "format.json"
 POINTS = "points"
 PACKS = "packs"
 _NUMBER = r"(?:[0-9]{10}|[1-9][0-9]{10,})"
-_NAME = re.compile(rf"{POINTS}/{_NUMBER}|{PACKS}/{_NUMBER}-[0-9a-f]{{16}}")
+_NAME = re.compile(rf"{POINTS}/{_NUMBER}|{PACKS}/{_NUMBER}-[0-9a-f]{{16}}(?:-[0-9a-f]{{12}})?")
 _SAMPLE_BYTES = 64 * 1024
 
 
@@ -62,9 +63,15 @@ def point_name(number: int) -> str:
     return f"{POINTS}/{number:010d}"
 
 
-def new_reference(number: int, data: bytes) -> Stored:
+def origin(place: str, newest_at: datetime | None) -> str:
+    """Return the end of the names of packs that are uploaded to this place while its newest point has this time."""
+    return hashlib.sha256(f"{place!a} {newest_at and newest_at.timestamp()}".encode()).hexdigest()[:12]
+
+
+def new_reference(number: int, origin: str, data: bytes) -> Stored:
     """Give an object for the point `number` a name that no other writer will choose."""
-    return Stored(f"{PACKS}/{number:010d}-{secrets.token_hex(8)}", len(data), hashlib.sha256(data).hexdigest())
+    name = f"{PACKS}/{number:010d}-{secrets.token_hex(8)}-{origin}"
+    return Stored(name, len(data), hashlib.sha256(data).hexdigest())
 
 
 def is_ours(name: str) -> bool:

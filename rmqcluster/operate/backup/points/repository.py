@@ -97,6 +97,10 @@ class Repository:
             )
         return PointListing(findings, sizes, is_labelled)
 
+    def forget(self) -> None:
+        """Have the next listing read all manifests again, in case somebody has copied others over them."""
+        self._known = {}
+
     def newest(self) -> PointSummary | None:
         """Return the newest point that can be read, or None if there is none."""
         return next(reversed(self.listing().points), None)

@@ -1,6 +1,9 @@
 """Removes what a repository no longer needs. It writes nothing that a full destination could keep it from.
 
-A manifest always goes before its packs, so a kill leaves only packs that the next run removes.
+A manifest always goes before its packs, so a kill leaves only packs that no point names.
+
+Such a pack goes at once if its name shows that it was uploaded here for one of the last points. Any other is a *stray*.
+Somebody may be copying a repository here, whose manifests have yet to arrive, so a stray stays for a long time.
 """
 
 import sys
@@ -18,6 +21,7 @@ from rmqcluster.operate.backup.points.storage import Storage, StorageFull
 
 # An abandoned manifest stays for this many numbers, in case a request that has timed out still arrives.
 ABANDONED_KEPT = 20
+STRAY_ROUNDS = 8640  # the expiries of a day, at the shortest interval
 _READ_TOGETHER = 32
 
 
@@ -28,6 +32,8 @@ class RepositoryUpkeep:
         self._repository = repository
         self._storage = storage
         self._pack_lists: dict[str, tuple[str, ...]] = {}  # the names in each list of packs, by its hash
+        self._rounds = 0
+        self._old_strays: set[str] = set()
 
     def look(self) -> tuple[PointListing, dict[str, int]]:
         """Return the manifests, and the sizes of all objects."""
@@ -44,7 +50,7 @@ class RepositoryUpkeep:
         """
         listing, sizes = self.look()
         self._storage.discard_unfinished()
-        unfinished = [name for name in sizes if number_of(name) > listing.highest_number]
+        unfinished = [name for name in self._recent(listing, sizes) if number_of(name) > listing.highest_number]
         if not unfinished:
             return listing, sizes
         number = max(map(number_of, unfinished))
@@ -55,7 +61,7 @@ class RepositoryUpkeep:
         except StorageFull:
             # That writer cannot complete its point here either, and checks for its packs when it tries.
             if self._repository.listing().highest_number == listing.highest_number:
-                self._delete(unfinished)
+                self.delete(unfinished)
                 with suppress(StorageFull):
                     self._storage.put_if_absent(point_name(number), abandoned)
         return self.look()
@@ -74,15 +80,35 @@ class RepositoryUpkeep:
         return needs
 
     def remove(self, numbers: Collection[int], listing: PointListing, sizes: Mapping[str, int]) -> None:
-        """Delete these points, and every pack that no other needs. Packs of a point that is under way stay."""
+        """Delete these points, and those of their packs and of the recent ones that no other point needs.
+
+        Packs of a point that is under way stay.
+        """
         highest = listing.highest_number
         stale = [n for n, found in listing.findings.items() if found is None and n < highest - ABANDONED_KEPT]
-        needed = {
-            name for number, names in self.needs(listing, sizes).items() if number not in numbers for name in names
-        }
-        self._delete([point_name(number) for number in (*numbers, *stale)])
-        packs = sizes.keys() - listing.sizes.keys()
-        self._delete([name for name in packs - needed if number_of(name) <= highest])
+        needs = self.needs(listing, sizes)
+        packs = {name for name in self._recent(listing, sizes) if number_of(name) <= highest}
+        packs.update(*(needs[number] for number in numbers))
+        packs.difference_update(listing.sizes, *(names for number, names in needs.items() if number not in numbers))
+        self.delete([point_name(number) for number in (*numbers, *stale)])
+        self.delete(packs)
+
+    def strays(self, listing: PointListing, sizes: Mapping[str, int]) -> set[str]:
+        return set(sizes).difference(listing.sizes, self._recent(listing, sizes), *self.needs(listing, sizes).values())
+
+    def remove_old_strays(self) -> None:
+        """Call this once a round. It deletes the strays that it has already found STRAY_ROUNDS calls ago."""
+        if self._rounds % STRAY_ROUNDS == 0:
+            if self._old_strays:
+                self._repository.forget()
+            strays = self.strays(*self.look())
+            self.delete(strays & self._old_strays)
+            self._old_strays = strays
+        self._rounds += 1
+
+    def delete(self, names: Collection[str]) -> None:
+        for _ in in_parallel(self._storage.delete, sorted(names)):
+            pass
 
     def crowded_out(
         self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]
@@ -109,6 +135,8 @@ class RepositoryUpkeep:
                     known[document.sha256] = tuple(sys.intern(row[0]) for row in rows)
         self._pack_lists = known
 
-    def _delete(self, names: Collection[str]) -> None:
-        for _ in in_parallel(self._storage.delete, sorted(names)):
-            pass
+    def _recent(self, listing: PointListing, sizes: Mapping[str, int]) -> list[str]:
+        """Return the packs that were uploaded here for the newest point, or since."""
+        times = [point.at for point in listing.points[-2:]]
+        origins = tuple(objects.origin(str(self._storage), at) for at in times or [None])
+        return [name for name in sizes if name.endswith(origins)]

@@ -37,6 +37,7 @@ class Upload:
     repository: Repository
     storage: Storage
     number: int
+    origin: str
     room: VolumeRoom | None
     # These two belong to the writer, and outlast this point.
     lost: set[Stored]
@@ -122,7 +123,7 @@ class Upload:
         return self.room is None or self.room.used_bytes + self.uploaded_bytes + size_bytes <= self.room.usable_bytes
 
     def _put(self, data: bytes) -> Stored:
-        stored = objects.new_reference(self.number, data)
+        stored = objects.new_reference(self.number, self.origin, data)
         try:
             self.storage.put(stored.name, data)
         except StorageFailed as error:

@@ -55,8 +55,10 @@ class PointWriter:
         if self._bound is not None:
             room = VolumeRoom(self._bound, self._bound.usable_bytes(sizes), sum(sizes.values()), self._shrink)
         number = listing.highest_number + 1
-        upload = Upload(self.repository, self._storage, number, room, self._check.damaged, self._copies)
-        return Draft(upload, previous, next(reversed(listing.points), None))
+        newest = next(reversed(listing.points), None)
+        origin = objects.origin(str(self._storage), newest.at if newest else None)
+        upload = Upload(self.repository, self._storage, number, origin, room, self._check.damaged, self._copies)
+        return Draft(upload, previous, newest)
 
     def expire(self) -> Expired:
         """Remove old points, unused packs and what a failed draft has left. This works on a full destination."""
@@ -65,6 +67,7 @@ class PointWriter:
         if self._bound is not None:
             numbers |= self._crowded_out(listing, sizes, self._bound.usable_bytes(sizes), numbers)
         self._upkeep.remove(numbers, listing, sizes)
+        self._upkeep.remove_old_strays()
         now = listing.points[-1].running_seconds if listing.points else 0
         is_cramped = self._cramped_at is not None and now - self._cramped_at < CRAMPED_SECONDS
         damage = [f"{name} in {self._storage} was missing or damaged" for name in sorted(self._lost)]
@@ -109,6 +112,7 @@ class PointWriter:
             return size_of(set(needs))
         numbers = self._crowded_out(listing, sizes, limit_bytes, set())
         self._upkeep.remove(numbers, listing, sizes)
+        self._upkeep.delete(self._upkeep.strays(listing, sizes))  # The bound comes before their period of grace.
         return size_of(needs.keys() - numbers)
 
     def _crowded_out(

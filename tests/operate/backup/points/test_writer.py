@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from rmqcluster.operate.backup.points import checking, draft, packs
+from rmqcluster.operate.backup.points import checking, draft, packs, upkeep
 from rmqcluster.operate.backup.points.bound import PointTooLarge
 from rmqcluster.operate.backup.points.expiry import DAY
 from rmqcluster.operate.backup.points.objects import Damaged, point_name
@@ -47,10 +47,13 @@ def with_points(*backlogs: Backlog, every_seconds: float = 60) -> tuple[MemorySt
 
 
 @pytest.mark.parametrize("error", [Killed, pytest.param(StorageFailed, marks=pytest.mark.ci)])
-def test_an_end_before_any_step_loses_no_point_and_leaves_no_waste(error: type[Exception]) -> None:
+def test_an_end_before_any_step_loses_no_point_and_leaves_no_waste(
+    error: type[Exception], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upkeep, "STRAY_ROUNDS", 1)
     old, last, new = ({"orders": messages(first, 4)} for first in (0, 10, 20))
     start, _ = with_points(old, last, every_seconds=10 * DAY)
-    start.objects["packs/0000000003-0123456789abcdef"] = b"of a killed writer"
+    cut(PointWriter(start, KEY).begin(), {"orders": messages(30, 4)})  # of a killed writer
     for step in count():
         storage = MemoryStorage(dict(start.objects))
 
@@ -71,6 +74,7 @@ def test_an_end_before_any_step_loses_no_point_and_leaves_no_waste(error: type[E
         writer = PointWriter(after, KEY)
         add_point(writer, new, every_seconds=10 * DAY)
         writer.expire()
+        writer.expire()
         needed = {pack.stored.name for number in restored(after, KEY) for pack in writer.repository.point(number).packs}
         assert set(after.names("packs")) == needed
         assert newest_records(after) == records(new)
@@ -85,6 +89,46 @@ def test_first_points_that_are_interrupted_do_not_pile_up() -> None:
     assert len(storage.names("packs")) == 2
     assert len(storage.names("points")) <= ABANDONED_KEPT + 1
     assert restored(storage, KEY) == {}
+
+
+@pytest.mark.parametrize("own_points", [1, 3, 8])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_slow_copy_into_a_destination_in_use_keeps_its_packs(own_points: int, restarts: bool) -> None:
+    source, copied = with_points()
+    for first in range(5):
+        add_point(copied, {"orders": messages(first, 1)}, START - timedelta(minutes=10 - first))
+    storage, writer = with_points(*[{"mail": messages(0, 1)}] * own_points)
+
+    for name in (*source.names("packs"), *source.names("points")):
+        storage.objects[name] = source.objects[name]
+        writer = PointWriter(storage, KEY) if restarts else writer
+        add_point(writer, {})
+        writer.expire()
+
+    assert restored(source, KEY).items() <= restored(storage, KEY).items()
+
+
+def test_a_copy_from_elsewhere_keeps_its_packs_before_the_first_point(monkeypatch: pytest.MonkeyPatch) -> None:
+    source, _ = with_points({"orders": messages(0, 4)})
+    monkeypatch.setattr(MemoryStorage, "__str__", lambda _: "another place")
+    storage = MemoryStorage({name: source.objects[name] for name in source.names("packs")})
+
+    add_point(writer := PointWriter(storage, KEY), {})
+    writer.expire()
+
+    assert storage.names("packs") == source.names("packs")
+
+
+def test_only_a_pack_that_stays_unnamed_for_many_rounds_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upkeep, "STRAY_ROUNDS", 3)
+    storage, writer = with_points({})
+    storage.objects[stray := "packs/0000000001-0123456789abcdef"] = b"of a copy that was given up"
+    is_there = []
+    for _ in range(4):
+        writer.expire()
+        is_there.append(stray in storage.objects)
+
+    assert is_there == [True, True, True, False]
 
 
 @pytest.mark.ci
@@ -369,6 +413,16 @@ class TestLocalBound:
             writer.expire()
 
         assert list(restored(storage, KEY)) == [7, 8, 9, 10]
+
+    def test_packs_that_no_point_names_go_when_room_is_needed(self) -> None:
+        storage = MemoryStorage()
+        writer = PointWriter(storage, KEY, self.LIMIT)
+        add_point(writer, {})
+        storage.objects["packs/0000000009-0123456789abcdef"] = bytes(400 * KIB)
+
+        add_point(writer, {"orders": messages(0, 9)})
+
+        assert (list(restored(storage, KEY)), storage.peak_bytes <= self.LIMIT) == ([1, 2], True)
 
     def test_a_queue_that_is_known_to_be_too_large_costs_no_point(self) -> None:
         writer = PointWriter(MemoryStorage(), KEY, self.LIMIT)
