@@ -58,6 +58,11 @@ class Draft:
         """Return what to leave out, so that the rest fits into a local volume. `estimates` has each whole size."""
         return self._upload.too_large(estimates)
 
+    def spare_bytes(self) -> int | None:
+        """Return how much more a local volume can take for this point, or None for another destination."""
+        spare_bytes = self._upload.spare_bytes()
+        return None if spare_bytes is None else spare_bytes - self._pending_bytes
+
     def store(self, data: bytes) -> Blob:
         """Raises StorageFailed or PointTooLarge."""
         if self._pending_bytes + len(data) > PACK_BYTES or len(self._pending) >= BLOBS_PER_PACK:

@@ -27,6 +27,7 @@ class VolumeRoom:
     bound: Bound
     usable_bytes: int
     used_bytes: int  # by earlier points
+    fixed_bytes: int  # by the newest of them, which never goes
     shrink: Callable[[int], int]  # removes earlier points until they fit into a size, and returns what they take then
 
 
@@ -49,6 +50,10 @@ class Upload:
 
     def too_large(self, estimates: Mapping[K, int]) -> set[K]:
         return self.room.bound.too_large(estimates, self.room.usable_bytes) if self.room else set()
+
+    def spare_bytes(self) -> int | None:
+        """Return how much more fits once earlier points have made room, or None if there is no bound."""
+        return self.room.usable_bytes - self.room.fixed_bytes - self.uploaded_bytes if self.room else None
 
     def require_fit(self, pack_bytes: int) -> None:
         """Raise PointTooLarge if a point's packs alone take too much, as they may after the limit was lowered."""

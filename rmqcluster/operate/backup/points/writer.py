@@ -4,7 +4,7 @@ A point exists once its manifest does, and that is written last. Its number is c
 removed only when the number that it was written for is taken. So a second writer costs points, but damages none.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from rmqcluster.deploy.backups.keys import BackupKey
@@ -53,7 +53,9 @@ class PointWriter:
         previous = self._checked_previous(listing, sizes)
         room = None
         if self._bound is not None:
-            room = VolumeRoom(self._bound, self._bound.usable_bytes(sizes), sum(sizes.values()), self._shrink)
+            fixed_bytes = _fixed_bytes(listing, self._upkeep.needs(listing, sizes), sizes)
+            usable_bytes = self._bound.usable_bytes(sizes)
+            room = VolumeRoom(self._bound, usable_bytes, sum(sizes.values()), fixed_bytes, self._shrink)
         number = listing.highest_number + 1
         newest = next(reversed(listing.points), None)
         origin = objects.origin(str(self._storage), newest.at if newest else None)
@@ -103,17 +105,12 @@ class PointWriter:
         """Remove points until the others fit into `limit_bytes`, if that can be done. Return what they take then."""
         listing, sizes = self._upkeep.look()
         needs = self._upkeep.needs(listing, sizes)
-
-        def size_of(numbers: set[int]) -> int:
-            return sum(sizes.get(name, 0) for name in {name for number in numbers for name in needs[number]})
-
-        staying = {number for number in needs if not listing.points or number >= listing.points[-1].number}
-        if size_of(staying) > limit_bytes:
-            return size_of(set(needs))
+        if _fixed_bytes(listing, needs, sizes) > limit_bytes:
+            return _size_of(needs, needs, sizes)
         numbers = self._crowded_out(listing, sizes, limit_bytes, set())
         self._upkeep.remove(numbers, listing, sizes)
         self._upkeep.delete(self._upkeep.strays(listing, sizes))  # The bound comes before their period of grace.
-        return size_of(needs.keys() - numbers)
+        return _size_of(needs.keys() - numbers, needs, sizes)
 
     def _crowded_out(
         self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]
@@ -122,3 +119,13 @@ class PointWriter:
         if numbers:
             self._cramped_at = listing.points[-1].running_seconds
         return numbers
+
+
+def _fixed_bytes(listing: PointListing, needs: Mapping[int, Collection[str]], sizes: Mapping[str, int]) -> int:
+    """Return the size of the points that no bound removes: the newest, and any unreadable ones after it."""
+    newest = listing.points[-1].number if listing.points else 0
+    return _size_of((number for number in needs if number >= newest), needs, sizes)
+
+
+def _size_of(numbers: Iterable[int], needs: Mapping[int, Collection[str]], sizes: Mapping[str, int]) -> int:
+    return sum(sizes.get(name, 0) for name in {name for number in numbers for name in needs[number]})

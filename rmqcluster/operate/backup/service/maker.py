@@ -53,7 +53,7 @@ class PointMaker:
     def __init__(self, settings: BackupServiceSettings, access: BrokerAccess, database: extras.Database) -> None:
         self._settings = settings
         self._access = access
-        self._database = database
+        self._tasks = extras.TaskSaver(database)
         self._disks: list[DiskSpace] = []
         self._storage = open_storage(settings.destination, lambda: self._disks)
         self._writer = PointWriter(self._storage, settings.key, settings.local_limit_bytes)
@@ -115,7 +115,7 @@ class PointMaker:
         inventory = exported.inventory
         undefined = keys - exported.queues
         has_landmark = any(row.get("name") == LANDMARK for row in inventory.rows("exchanges"))
-        tasks, task_gaps = extras.task_database(self._database, draft, is_expected=has_landmark)
+        tasks, task_gaps = self._tasks.save(draft, is_expected=has_landmark)
         directory, directory_gaps = extras.sealed_directory(self._settings.sealed_directory)
         gaps = [*rules.queue_gaps([queue.saved for queue in held], inventory.version)]
         gaps += [*rules.definition_gaps(exported, undefined), *task_gaps, *directory_gaps]

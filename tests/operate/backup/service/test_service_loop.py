@@ -1,5 +1,8 @@
 """When the backup service makes points, which instance does, and which points it keeps from expiring."""
 
+import os
+from dataclasses import replace
+
 import pytest
 
 from rmqcluster.cluster.core.points import GapKind, ObstacleKind
@@ -9,10 +12,10 @@ from rmqcluster.deploy.backups.keys import BackupKey, BackupKeys
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.backup.archive import Dumped
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER
-from rmqcluster.operate.backup.points import expiry
-from rmqcluster.operate.backup.points.tasks import HeldTasks
+from rmqcluster.operate.backup.points import bound, expiry
+from rmqcluster.operate.backup.points.tasks import HeldTasks, Stretch
 from rmqcluster.operate.backup.restore_mark import RESTORE_PARAMETER
-from rmqcluster.operate.backup.service import extras
+from rmqcluster.operate.backup.service import extras, maker
 from rmqcluster.operate.backup.service.settings import read_settings
 from rmqcluster.operate.backup.service.turn import TAKEOVER_SECONDS
 from rmqcluster.tasks.errors import DatabaseUnavailable
@@ -265,6 +268,62 @@ def test_a_queue_that_outgrows_the_local_volume_costs_no_other_its_points(world)
     world.run(2 * MINUTE)
     assert (gap_kinds(world), world.record.obstacle) == ([GapKind.TOO_LARGE], None)
     assert (world.points[-1].messages, world.record.last.place, world.record.last.is_local) == (3, "a", True)
+
+
+class Tables:
+    """Stands in for `save_tasks`, on a database that has `stretches` of 20 kB which never change."""
+
+    def __init__(self, world, monkeypatch, stretches):
+        self.stretches = stretches
+        self.read = 0
+        world.database = lambda: "url"
+        monkeypatch.setattr(extras, "_saved", self._save)
+        monkeypatch.setattr(extras, "UNMEASURED_BYTES", 30_000)
+
+    def _save(self, _address, previous, store):
+        held = {stretch.first_page: stretch for stretch in (previous.stretches if previous else ())}
+        for page in sorted(set(range(self.stretches)) - held.keys()):
+            self.read += 1
+            held[page] = Stretch("task", page, "", (("", store(os.urandom(20_000))),))
+        return replace(tasks_of(is_known=True), stretches=tuple(held[page] for page in range(self.stretches)))
+
+
+@pytest.mark.parametrize("before", [1, 4])
+def test_a_task_database_that_outgrows_the_local_volume_is_a_gap(world, monkeypatch, before):
+    monkeypatch.setattr(bound, "CAUTIOUS_POINTS", 3)
+    tables = Tables(world, monkeypatch, before)
+    world.start(local_limit_bytes=300_000)
+    world.run(MINUTE)
+    assert len(world.repository.point(1).tasks.stretches) == before
+
+    tables.stretches = 1000
+    world.run(2 * MINUTE)
+    assert (gap_kinds(world), world.record.obstacle) == ([GapKind.TASKS], None)
+    assert "BACKUP_LOCAL_LIMIT" in world.points[-1].gaps[0].detail
+    assert [(point.number, point.messages) for point in world.points] == [(1, 3), (2, 3), (3, 3)]
+    assert tables.read < 15
+
+    tables.stretches = 3
+    world.run(3 * MINUTE)
+    assert gap_kinds(world) == []
+
+
+def test_a_slowly_growing_task_database_leaves_room_for_the_messages(world, monkeypatch):
+    monkeypatch.setattr(maker, "PROPERTIES_BYTES", 0)
+    tables = Tables(world, monkeypatch, 0)
+    world.start(local_limit_bytes=300_000)
+    for minute in range(1, 17):
+        tables.stretches = minute
+        world.queues["orders"] = 30_000 + minute
+        world.run(MINUTE)
+        assert (world.points[-1].number, world.points[-1].messages) == (minute, 30_000 + minute)
+
+
+def test_a_large_task_database_is_read_once_for_a_destination_without_a_bound(world, monkeypatch):
+    tables = Tables(world, monkeypatch, 20)
+    world.start()
+    world.run(2 * MINUTE)
+    assert (gap_kinds(world), tables.read) == ([], 20)
 
 
 def test_a_fault_of_our_own_ends_nothing_and_is_logged_once(world, caplog):
