@@ -7,6 +7,8 @@ import base64
 import hashlib
 import hmac
 import secrets
+from collections.abc import Mapping
+from typing import Any
 
 from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.keyring import keyring
@@ -44,3 +46,10 @@ def password_hash(password: Secret, salt: bytes | None = None) -> str:
     """
     salt = secrets.token_bytes(4) if salt is None else salt
     return base64.b64encode(salt + hashlib.sha256(salt + password.value.encode()).digest()).decode()
+
+
+def has_password(user: Mapping[str, Any], password: Secret) -> bool:
+    """Tell whether the stored hash in a user's definition is that of `password`. Its first four bytes are the salt."""
+    stored = user.get("password_hash") or ""
+    has_our_algorithm = user.get("hashing_algorithm") == HASHING_ALGORITHM
+    return has_our_algorithm and password_hash(password, base64.b64decode(stored)[:4]) == stored

@@ -9,13 +9,21 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.base.process.programs import Completed
+from rmqcluster.broker.definitions.desired import with_hash
 from rmqcluster.cli.main import run
 from rmqcluster.cli.maintain import lost_site, restore, restore_progress
+from rmqcluster.cli.passwords_for_points import leave_passwords
 from rmqcluster.cli.runner import RunOptions
+from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER
 from rmqcluster.deploy.backups import new_site, sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles, SavedFile
 from rmqcluster.deploy.backups.keys import BackupKeys, read_keys
+from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
+from rmqcluster.deploy.rollout.model import RolloutPlan, Step, StepKind
+from rmqcluster.deploy.swarm import host_job
+from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import Image
 from rmqcluster.deploy.swarm.project import directory
 from rmqcluster.errors import NotRunning, OperationRefused
@@ -24,6 +32,7 @@ from rmqcluster.operate.backup.archive import Manifest
 from rmqcluster.operate.backup.contents import Inventory
 
 AT = datetime(2026, 3, 1, 3, 17, tzinfo=UTC)
+DEPLOY = lost_site._deploy
 OVER_SSH = b"MEMBER_HOSTS=a,b,c\nREDIS_ON=a\nRMQCLUSTER_SIZE=3\nCLUSTER_ID=old\nMQ_APP1_PASS=kept\n"
 
 
@@ -35,6 +44,13 @@ def written():
     return ClusterFiles({".env": SavedFile(Path(".env").read_bytes())}).settings
 
 
+def back_up(path, keys, saved, definitions):
+    manifest = Manifest(AT, "lost", "0.19.0", "4.2.5", None)
+    sealed = sealing.seal(saved, keys)
+    with path.open("w+b") as file:
+        archive.write(file, manifest, Inventory(definitions, {}), None, key=keys.points, sealed_directory=sealed)
+
+
 @pytest.fixture
 def site(tmp_path, monkeypatch):
     """A backup and its key beside an empty directory, in which the test works."""
@@ -42,12 +58,7 @@ def site(tmp_path, monkeypatch):
         monkeypatch.delenv(name)
     keys = BackupKeys.generate()
     (tmp_path / "backup.key").write_text(keys.as_text())
-    manifest = Manifest(AT, "lost", "0.19.0", "4.2.5", None)
-    contents = Inventory({"users": [{"name": "admin"}]}, {})
-    with (tmp_path / "b.zip").open("w+b") as file:
-        archive.write(
-            file, manifest, contents, None, key=keys.points, sealed_directory=sealing.seal(files(OVER_SSH), keys)
-        )
+    back_up(tmp_path / "b.zip", keys, files(OVER_SSH), {"users": [{"name": "admin"}]})
     (tmp_path / "new").mkdir()
     monkeypatch.chdir(tmp_path / "new")
     steps = []
@@ -87,6 +98,94 @@ def test_the_same_command_continues_with_the_same_directory_and_only_once(site, 
 
     assert run([*site.words, "--yes"]) == run([*site.words, "--yes"]) == 0
     assert (written(), site.steps) == (first, ["deploy", "restore", "restore"])
+
+
+def left_by_rollout(keys, dotenv, kind=StepKind.DEFINE):
+    """Return the definitions that a rollout of this `.env` declares before its first step."""
+    declared = {}
+    target = SimpleNamespace(ask=lambda request: declared.update(request.argument))
+    setup = BackupSetup(Path(), None, keys, False, files(dotenv))
+    leave_passwords(target, setup, RolloutPlan(steps=(Step(kind, (), ""),)))
+    return declared
+
+
+@pytest.mark.parametrize("in_effect", [("old", "old"), ("new", "old"), ("new", "new")])
+def test_an_interrupted_rotation_comes_back_with_the_passwords_that_were_valid(site, in_effect):
+    dotenv = "MEMBER_HOSTS=a\nMQ_APP1_USER=app\nMQ_APP1_PASS={0}\nMQ_NODE1_WORKER=worker\nMQ_NODE1_PASS={0}\n"
+    users = [
+        with_hash({"name": name, "password": password})
+        for name, password in zip(("app", "worker"), in_effect, strict=True)
+    ]
+    left = left_by_rollout(site.keys, dotenv.format("new").encode())
+    assert "MQ_" not in str(left)
+    back_up(Path("../b.zip"), site.keys, files(dotenv.format("old").encode()), {"users": users, **left})
+
+    assert run([*site.words, "--yes"]) == 0
+
+    assert (written()["MQ_APP1_PASS"], written()["MQ_NODE1_PASS"]) == in_effect
+
+
+@pytest.mark.parametrize("value", ["text", {"sealed": 1}, {"sealed": "?"}, {"sealed": "AAAA"}])
+def test_unreadable_next_passwords_do_not_hold_up_the_restore(site, value):
+    definitions = {"users": [{"name": "admin"}], "global_parameters": [{"name": PASSWORDS_PARAMETER, "value": value}]}
+    back_up(Path("../b.zip"), site.keys, files(OVER_SSH), definitions)
+    assert (run([*site.words, "--yes"]), written()["MQ_APP1_PASS"]) == (0, "kept")
+
+
+def test_a_rollout_that_changes_no_account_leaves_no_passwords():
+    assert left_by_rollout(BackupKeys.generate(), OVER_SSH, StepKind.DEPLOY) == {}
+
+
+@pytest.fixture
+def swarm(site, monkeypatch):
+    """A backup of a stack, and a Swarm of two hosts on which it is not deployed."""
+    swarm = SimpleNamespace(services={}, with_volumes=set(), cluster_id="new")
+    directory.copy(directory.names(), Path("../old"))
+    saved = {name: SavedFile(Path("../old", name).read_bytes()) for name in directory.names()}
+    saved |= {".env": SavedFile(b"STACK=shop\n")}
+    back_up(Path("../b.zip"), site.keys, ClusterFiles(saved), {"users": [{"name": "admin"}]})
+    nodes = [SimpleNamespace(id=name, name=name) for name in ("here", "there")]
+    engine = SimpleNamespace(
+        nodes=lambda: nodes, services=lambda _: swarm.services, image=lambda _: Image("sha256:1"), close=lambda: None
+    )
+
+    def on_hosts(_engine, _stack, _image, argv, _seconds):
+        assert argv[-1].endswith("=shop")
+        return {node.id: Completed(0 if node.id in swarm.with_volumes else host_job.NO_VOLUME) for node in nodes}
+
+    def contents():
+        return SimpleNamespace(cluster_id=swarm.cluster_id)
+
+    deployment = SimpleNamespace(build=lambda: 0, up=lambda *_: site.steps.append("up"))
+    monkeypatch.setattr(lost_site, "_deploy", DEPLOY)
+    monkeypatch.setattr(lost_site, "Engine", lambda _: engine)
+    monkeypatch.setattr(lost_site, "deployment_of", lambda _: deployment)
+    monkeypatch.setattr(lost_site, "site_of", lambda _: SimpleNamespace(contents=contents))
+    monkeypatch.setattr(containers, "on_hosts", on_hosts)
+    monkeypatch.setattr("rmqcluster.operate.targets.stack.StackTarget.running_releases", lambda _: {})
+    return swarm
+
+
+def test_a_blank_swarm_gets_the_saved_stack(site, swarm):
+    assert (run([*site.words, "--yes"]), site.steps) == (0, ["up", "restore"])
+
+
+def test_a_stack_that_is_down_is_neither_started_nor_restored_into(site, swarm, capsys):
+    swarm.with_volumes = {"there"}
+
+    assert (run([*site.words, "--yes"]), site.steps) == (1, [])
+
+    assert "stack shop still has volumes on there" in capsys.readouterr().err
+    assert not restore_progress.MARK.exists()
+
+
+def test_old_data_that_has_started_unnoticed_is_not_restored_into(site, swarm, capsys):
+    swarm.cluster_id = "lost"
+
+    assert (run([*site.words, "--yes"]), site.steps) == (1, ["up"])
+
+    assert "has started with its own data" in capsys.readouterr().err
+    assert not restore_progress.MARK.exists()
 
 
 def test_a_present_env_is_never_replaced(site):
@@ -140,7 +239,8 @@ def test_a_later_attempt_keeps_the_images_that_the_other_hosts_have_loaded(
     monkeypatch.chdir(tmp_path)
     directory.copy(directory.names(), tmp_path)
     Path(".env").touch()
-    engine = SimpleNamespace(image=lambda _: Image("sha256:1") if has_images else None, close=lambda: None)
+    image = Image("sha256:1") if has_images else None
+    engine = SimpleNamespace(image=lambda _: image, services=lambda _: {"rabbitmq1": 1}, close=lambda: None)
     monkeypatch.setattr(lost_site, "Engine", lambda _: engine)
     done = []
     deployment = SimpleNamespace(build=lambda: done.append("build"), up=lambda *_: done.append("up"))

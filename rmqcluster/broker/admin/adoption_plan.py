@@ -4,13 +4,12 @@ An adoption has two stages. First the members are *converted*: one at a time, ea
 its data. Then the operator gives *consent* by typing `adopt`, and our accounts and definitions are imported.
 """
 
-import base64
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from rmqcluster.base.config.settings import Secret, Settings
-from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_USER, monitor_password, password_hash
+from rmqcluster.broker.account import MONITOR_USER, has_password, monitor_password
 from rmqcluster.broker.admin import adoption_effects
 from rmqcluster.broker.definitions.desired import document
 from rmqcluster.broker.definitions.reading import Definitions, identity
@@ -151,20 +150,13 @@ def _accounts(existing: Collection[Row], wanted: Collection[Row], settings: Sett
             continue
         password = passwords.get(name) or (Secret(str(row["password"])) if "password" in row else None)
         keeps_password = (
-            _has_password(old, password) if password else old.get("password_hash") == row.get("password_hash")
+            has_password(old, password) if password else old.get("password_hash") == row.get("password_hash")
         )
         changes = [] if keeps_password else ["its password is replaced"]
         limits = {**(old.get("limits") or {}), **(row.get("limits") or {})}  # an import merges the limits
         changes += _changed(old, {"tags": row["tags"], "limits": limits})
         if changes:
             yield PlanItem(CONSENT, "accounts", "change", name, "; ".join(changes))
-
-
-def _has_password(user: Row, password: Secret) -> bool:
-    """Tell whether the user's stored hash is that of `password`. Its first four bytes are the salt."""
-    stored = user.get("password_hash") or ""
-    has_our_algorithm = user.get("hashing_algorithm") == HASHING_ALGORITHM
-    return has_our_algorithm and password_hash(password, base64.b64decode(stored)[:4]) == stored
 
 
 def _topology(existing: Row, wanted: Row) -> Iterator[PlanItem]:

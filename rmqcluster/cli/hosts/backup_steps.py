@@ -1,5 +1,6 @@
 """What `up` does for the backup service on hosts over ssh, before and after the members' change."""
 
+from rmqcluster.cli.passwords_for_points import leave_passwords
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cluster.core.points import SERVICE_REMOVED
 from rmqcluster.deploy.hosts.backups import NAME, HostBackups
@@ -22,6 +23,12 @@ def checked(plan: RolloutPlan, backups: HostBackups, fleet: HostFleet, *, only_p
         return destination_check.checked(
             plan, backups.setup, only_plan=only_plan, is_blank=not has_data, is_stopped=has_data and is_stopped
         )
+
+
+def begin(target: SshTarget, backups: HostBackups, fleet: HostFleet, plan: RolloutPlan) -> None:
+    """Leave any new passwords for the points that a running service makes during the change."""
+    if backups.setup is not None and fleet.started and any(facts.backup.runs for facts in fleet.facts.values()):
+        leave_passwords(target, backups.setup, plan)
 
 
 def apply(target: SshTarget, backups: HostBackups) -> None:

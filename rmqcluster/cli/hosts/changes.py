@@ -198,6 +198,7 @@ def _apply(target: SshTarget, fleet: HostFleet, change: HostsChange, plan: Rollo
     """Change the members and the backup service, and return the plan as it was carried out."""
     change.platform.commit()
     change.platform.moves.update_aliases()
+    backup_steps.begin(target, change.backups, fleet, plan)
     # An unhealthy cluster needs its points most. But those of a member that has moved come over only in `tidy`.
     are_backups_first = not plan.steps and not any(map(fleet.origins, fleet.wanted))
     if are_backups_first:

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from rmqcluster.base.commands import Command, DemoCommand
+from rmqcluster.base.commands import STATUS, UP, Command, DemoCommand
 from rmqcluster.base.config import files, table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.retry import Retry
@@ -23,12 +23,14 @@ from rmqcluster.cli.runner import Question, RunOptions, confirm
 from rmqcluster.cli.session import deployment_of
 from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
-from rmqcluster.deploy.backups import new_site, sealing
+from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER
+from rmqcluster.deploy.backups import new_site, next_passwords, sealing
 from rmqcluster.deploy.backups.cluster_files import ENV, ClusterFiles
 from rmqcluster.deploy.backups.destination import DirectoryDestination, SftpDestination
 from rmqcluster.deploy.backups.keys import BackupKeys, ensure_keys
 from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
 from rmqcluster.deploy.hosts.new_site import over_ssh
+from rmqcluster.deploy.swarm.deploy import acts, up
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.images import names as image_names
 from rmqcluster.deploy.swarm.project import gitignore, wanted
@@ -42,6 +44,10 @@ POLL_SECONDS = 10.0
 WATCH_SECONDS_MAX = 120.0
 
 
+class _NotBlank(OperationRefused):
+    """The hosts have data of the saved stack."""
+
+
 def rebuild(found: FoundBackup, address: str | None, hosts: str | None, run: RunOptions) -> BackupSite:
     """Write the saved directory and deploy its cluster, unless only the plan is wanted. Return that cluster."""
     if run.as_json:
@@ -52,16 +58,20 @@ def rebuild(found: FoundBackup, address: str | None, hosts: str | None, run: Run
     if is_first_attempt:
         _write_directory(found.source, found.keys, address, hosts, run)
     deployment = deployment_of(current_target())
+    site = site_of(deployment)
     if not run.only_plan:
         began_at = time.monotonic()
         _deploy(deployment, run, is_first_attempt)
+        # A host may not have told of its volumes. Over ssh, `up` refuses the saved cluster's hosts.
+        if Path(COMPOSE).exists() and site.contents().cluster_id == found.source.backup.manifest.cluster_id:
+            raise _not_blank("the saved cluster has started with its own data", f"See:  {STATUS}")
         if found.points is not None:
             every_seconds = Reader({}, Path(ENV), lenient=True).value(table.BACKUP_EVERY)
             seconds = _seconds_to_watch(found.points.points[-1].at, every_seconds, time.monotonic() - began_at)
             if seconds:
                 say(f"watching for {seconds:.0f} s whether the saved cluster still makes points")
             Retry(seconds, POLL_SECONDS).until(partial(_list_again, deployment, found, address))
-    return site_of(deployment)
+    return site
 
 
 def _write_directory(
@@ -75,7 +85,9 @@ def _write_directory(
             f"refused, nothing was changed: no cluster is here, and {source.name} has no directory of a stack or of "
             f"hosts. Start a cluster, with {Command('init')} or {DemoCommand('up')} and restore into that"
         )
-    saved = _for_these_hosts(saved, hosts)
+    contents = source.backup.contents
+    passwords = next_passwords.in_effect(saved, contents.parameter(PASSWORDS_PARAMETER), contents.rows("users"), keys)
+    saved = _for_these_hosts(saved.with_settings(passwords), hosts)
     if address and not isinstance(destination := destination_at(address), DirectoryDestination):
         ssh_key = files.read_bytes(destination.key_file) if isinstance(destination, SftpDestination) else None
         saved = new_site.with_destination(saved, address, os.environ, ssh_key)
@@ -115,17 +127,41 @@ def _deploy(deployment: AnyDeployment, run: RunOptions, is_first_attempt: bool =
     A later attempt keeps the images: a new build may give them other ids than those that the other hosts have loaded.
     """
     try:
-        if Path(COMPOSE).exists() and (is_first_attempt or _lacks_images()) and deployment.build():
-            raise CommandFailed("the images were not built")
+        if Path(COMPOSE).exists():
+            if (is_first_attempt or _lacks_images()) and deployment.build():
+                raise CommandFailed("the images were not built")
+            _check_no_volumes()
         code = deployment.up(PlanOptions(yes=run.yes, offers_correction=True), {})
     except BackupsNotDeployed as error:
         say(f"warning: {error}\nThe restore goes on.", err=True)
         return
+    except _NotBlank:
+        raise
     except RmqclusterError as error:
         error.args = (f"{error}\nNothing is restored yet. Once that is corrected, type the same restore command again",)
         raise
     if code:
         say("warning: the new cluster is not healthy; the restore goes on as far as it can", err=True)
+
+
+def _check_no_volumes() -> None:
+    """Refuse a stack that is only down. Searching the hosts takes an image, so this has to wait for the build."""
+    project = wanted.find(Path(), os.environ)
+    with closing(Engine(os.environ)) as engine:
+        if engine.services(project.stack):  # An earlier attempt has deployed them.
+            return
+        if hosts := acts.hosts_with_volumes(engine, project.stack, up.broker_image(project, engine)):
+            advice = f"To start it with that data, type:  {UP}"
+            raise _not_blank(f"stack {project.stack} still has volumes on {', '.join(hosts)}", advice)
+
+
+def _not_blank(finding: str, advice: str) -> OperationRefused:
+    """Return the refusal, and make this an ordinary directory, from which a restore adds no message unasked."""
+    restore_progress.end()
+    return _NotBlank(
+        f"nothing is restored: {finding}, which may be newer than the backup. This is now its directory. {advice}  "
+        f"To delete that data instead, type {Command('clean')} here, and restore again in an empty directory"
+    )
 
 
 def _seconds_to_watch(last_point_at: datetime, every_seconds: float, watched_seconds: float) -> float:

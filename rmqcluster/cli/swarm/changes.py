@@ -178,7 +178,7 @@ def roll_out(
             platform.guard()  # raises if this command has lost the stack's lock
             replaced_secrets.record(inside.engine, inside.stack, secret_history)
             opening.keep_from_git(target.directory)
-            backup_steps.begin()
+            backup_steps.begin(plan)
             publishing.record(dotenv, stack_project.variables, say)
             if options.reclaim_volumes:
                 environment.set_values(dotenv, reclaimed)

@@ -5,6 +5,7 @@ import secrets
 from rmqcluster.base.commands import UP
 from rmqcluster.base.config import backup_service, table
 from rmqcluster.base.text import printable
+from rmqcluster.cli.passwords_for_points import leave_passwords
 from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.points import SERVICE_REMOVED
 from rmqcluster.deploy.backups.keys import POINTS_KEY_FILE
@@ -87,10 +88,12 @@ class BackupSteps:
             plan, self._setup, only_plan=only_plan, is_blank=not has_data, is_stopped=has_data and not is_running
         )
 
-    def begin(self) -> None:
-        """Write a new key, once the rollout is agreed to."""
+    def begin(self, plan: RolloutPlan) -> None:
+        """Write a new key, and leave any new passwords for the points, once the rollout is agreed to."""
         if self._setup is not None:
             self._setup.store_keys()
+            if BACKUP in self._services:
+                leave_passwords(self._target, self._setup, plan)
 
     def finish(self) -> int:
         """Try a new destination from the service's container, or note that the service is gone. Return an exit code."""

@@ -251,6 +251,7 @@ class DemoPlatform:
         if SECRETS in names:
             rotation.publish(self.demo, self._owner, self.say)
             self._secrets = {}
+            backups.refresh(self.demo)
         for name in names:
             if name in NUMBERS:
                 member = self._node(name) or self._add(NUMBERS[name])

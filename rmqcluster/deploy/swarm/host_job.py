@@ -75,6 +75,14 @@ def find_volume(name: str) -> int:
     return {200: 0, 404: NO_VOLUME}.get(status, 1)
 
 
+def find_labelled_volume(label: str) -> int:
+    """Return 0 if a volume on this host has this label, NO_VOLUME if none has, and 1 for any other answer."""
+    status, listing = _ask("GET", f"/volumes?filters={quote(json.dumps({'label': [label]}))}")
+    if status != http.client.OK:
+        return 1
+    return 0 if listing["Volumes"] else NO_VOLUME
+
+
 def check_unused(volume: str) -> int:
     """Return 0 if the volume exists on this host and no running container uses it, and 1 otherwise."""
     if find_volume(volume) != 0:

@@ -11,8 +11,8 @@ import pytest
 from rmqcluster import __version__
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.cli.main import run
-from rmqcluster.deploy.demo import acts, change, layout, node, passed_on, setups, state, tasks, tls
-from rmqcluster.deploy.demo.platform import DemoPlatform
+from rmqcluster.deploy.demo import acts, backups, change, layout, node, passed_on, setups, state, tasks, tls
+from rmqcluster.deploy.demo.platform import SECRETS, DemoPlatform
 from rmqcluster.deploy.rollout import planner
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import Intent, Observed, StepKind, Underway
@@ -302,3 +302,14 @@ def test_commands_use_a_rotations_new_cookie_once_every_member_has_it(rig):
         file = state.client_environment(rig.directory)["RABBITMQ_ERLANG_COOKIE_FILE"]
         uses_new.append(file == str(rig.demo.next_secret_file("cookie")))
     assert uses_new == [False, False, True]
+
+
+def test_points_get_a_new_password_as_soon_as_applications_do(rig, monkeypatch):
+    sealed = []
+    monkeypatch.setattr(backups, "refresh", lambda demo: sealed.append(demo.secret_file("admin").read_bytes()))
+    platform = DemoPlatform(rig.demo, replace(rig.wanted(), secrets={"admin": b"new\n"}), rig.owner, print)
+    platform.commit()
+
+    platform.deploy([SECRETS])
+
+    assert sealed == [b"new\n"]

@@ -208,6 +208,17 @@ def test_no_volume_is_fine_but_no_list_is_not(host: EngineServer, answer: Any, c
 
 
 @pytest.mark.parametrize(
+    ("answer", "code"),
+    [((200, {"Volumes": [{"Name": "fog_a"}]}), 0), ((200, {"Volumes": None}), host_job.NO_VOLUME), ((500, b""), 1)],
+)
+def test_a_volume_is_found_by_its_label(host: EngineServer, answer: Any, code: int) -> None:
+    host.answers["GET /volumes"] = answer
+
+    assert host_job.find_labelled_volume("stack=fog") == code
+    assert host.asked == ['/volumes?filters={"label": ["stack=fog"]}']
+
+
+@pytest.mark.parametrize(
     ("codes", "seconds", "are_gone"),
     [
         ([host_job.IN_USE, host_job.IN_USE, 0], PATIENCE_SECONDS, True),

@@ -115,6 +115,13 @@ def _await_gone(count_remaining: Callable[[], int], kind: str, stack: str, say: 
         )
 
 
+def hosts_with_volumes(engine: Engine, stack: str, image: str) -> list[str]:
+    """Return the hosts on which a job in `image` finds a volume of the stack. One that cannot run it is left out."""
+    argv = host_job.command(host_job.find_labelled_volume, f"{STACK_LABEL}={stack}")
+    outcomes = containers.on_hosts(engine, stack, image, argv, containers.START_SECONDS)
+    return sorted(node.name for node in engine.nodes() if node.id in outcomes and outcomes[node.id].code == 0)
+
+
 def remove_volumes(engine: Engine, stack: str, image: str, say: Say) -> bool:
     """Remove the stack's volumes on all hosts, by a job that runs in `image`, and return True if none is left.
 
