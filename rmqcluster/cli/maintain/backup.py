@@ -21,7 +21,7 @@ from rmqcluster.errors import BrokerUnavailable, Busy, ExitCode, RmqclusterError
 from rmqcluster.operate.backup import point_reports, reports, taking
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_saving import MessageOptions
-from rmqcluster.operate.backup.restoring import DEFINITIONS
+from rmqcluster.operate.backup.restore_plan import DEFINITIONS
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.taking import BackupOptions
 

@@ -22,7 +22,14 @@ from rmqcluster.operate.backup.choosing import REFUSED
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, QueueName
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
-from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS, RestorePlan
+from rmqcluster.operate.backup.restore_plan import (
+    DEFINITIONS,
+    MESSAGES,
+    TASKS,
+    RestorePlan,
+    check_unoccupied,
+    plan_restore,
+)
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.sources import RestoreSource
 
@@ -181,7 +188,7 @@ def run_restore(
         click.echo(reports.plan_text(backup, restore_plan), err=run.as_json)
     if run.only_plan:
         return _checked(restore_plan, as_json=run.as_json)
-    restoring.check_unoccupied(restore_plan)
+    check_unoccupied(restore_plan)
     if question := _question(source, restore_plan, options):
         confirm(Question(question), run)
     with recorded():
@@ -245,7 +252,7 @@ def _planned(
     if not options.choice.is_everything:
         narrowed = sources.for_queues(site, source, options.choice, has_other_target=options.into is not None)
         backup, only = (backup, only) if narrowed is None else (narrowed, None)
-    planned = restoring.plan(site, source.name, backup, only, skip_refused=skip_refused, options=options)
+    planned = plan_restore(site, source.name, backup, only, skip_refused=skip_refused, options=options)
     if source.offer and (messages := planned.messages) and _occupied(planned) <= source.offer.emptied:
         planned = replace(planned, messages=replace(messages, options=replace(options, adds=True)))
     return backup, planned
@@ -261,7 +268,7 @@ def _checked(planned: RestorePlan, *, as_json: bool) -> int:
     if error := restoring.unfinished(planned, restoring.Restored()):
         raise error
     try:
-        restoring.check_unoccupied(planned)
+        check_unoccupied(planned)
     except OperationRefused as refusal:
         click.echo(f"note: {str(refusal).removeprefix(REFUSED)}", err=as_json)
     return int(ExitCode.OK)

@@ -20,9 +20,10 @@ from typing import Any
 import click
 
 from rmqcluster.base.amounts import quantity
-from rmqcluster.base.moments import in_both_zones, parse_moment
+from rmqcluster.base.moments import in_both_zones
 from rmqcluster.base.text import listed, printable
 from rmqcluster.cli.completing import queue_names, vhost_names
+from rmqcluster.cli.forwarding import TypedTime
 from rmqcluster.cli.runner import recorded
 from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.cli.terminal import echo_json, echo_result, ended_in_order, warn
@@ -49,22 +50,16 @@ FORCE = click.option(
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
-def _unix_time(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
-    """Parse a time for click, here rather than beside the brokers, whose zone may differ from the operator's."""
-    return None if text is None else int(parse_moment(text, datetime.now(UTC)).timestamp())
-
-
 PERIOD = (
-    click.option(
-        "--since", metavar="TIME", callback=_unix_time, help="Begin a stream at this time, such as 14:04 or 30m (ago)."
-    ),
-    click.option("--until", metavar="TIME", callback=_unix_time, help="End a stream before this time."),
+    click.option("--since", type=TypedTime(), help="Begin a stream at this time, such as 14:04 or 30m (ago)."),
+    click.option("--until", type=TypedTime(), help="End a stream before this time."),
 )
 
 
 def _export_request(options: dict[str, Any]) -> MessageRequest:
     """Build the request of `peek` or `export`, and say how its times were understood."""
-    request = MessageRequest("export", **options)
+    period = {name: int(moment.timestamp()) for name in ("since", "until") if (moment := options.get(name))}
+    request = MessageRequest("export", **options | period)
     ends = (("from", request.since), ("before", request.until))
     words = [f"{end} {in_both_zones(datetime.fromtimestamp(at, UTC))}" for end, at in ends if at is not None]
     if request.since is not None and request.until is not None and request.since >= request.until:

@@ -12,7 +12,7 @@ from rmqcluster.operate.backup import choosing, point_reports, rescues, retentio
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.point_list import ListedPoint, PointList
 from rmqcluster.operate.backup.rescues import Candidate, LossRecord
-from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS
+from rmqcluster.operate.backup.restore_plan import DEFINITIONS, MESSAGES, TASKS
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.sources import RestoreSource
 

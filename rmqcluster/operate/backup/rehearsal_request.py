@@ -25,6 +25,7 @@ from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
 from rmqcluster.operate.backup.message_saving import MessageOptions, MessageSource
 from rmqcluster.operate.backup.rehearsing import RehearsalRequest
+from rmqcluster.operate.backup.restore_plan import plan_restore
 from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.throw_away_broker import throw_away_broker
 from rmqcluster.operate.session import Session
@@ -97,7 +98,7 @@ def answer(session: Session, request: RehearsalRequest, operator: "Operator") ->
     with throw_away_broker(scripts, needed_bytes) as broker:
         site = _site(broker)
         options = RestoreOptions(is_rehearsal=True)
-        plan = restoring.plan(site, "the backup", backup, None, skip_refused=True, options=options)
+        plan = plan_restore(site, "the backup", backup, None, skip_refused=True, options=options)
         restored = restoring.carry_out(site, backup, plan, operator.note)
         arrived = _read_back(site, broker, {queue.key for queue in filled}, operator) if filled else {}
     sent = backup.tally.by_name(backup.saved_queues)

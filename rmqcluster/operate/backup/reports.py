@@ -21,7 +21,7 @@ from rmqcluster.operate.backup.consequences import Consequence, ConsequenceKind,
 from rmqcluster.operate.backup.contents import COUNTED
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect, NewReplica
 from rmqcluster.operate.backup.directory import Pruned
-from rmqcluster.operate.backup.restoring import RestorePlan
+from rmqcluster.operate.backup.restore_plan import RestorePlan
 from rmqcluster.operate.backup.retention import BackupGeneration, losses
 from rmqcluster.operate.backup.taking import Taken
 

@@ -15,7 +15,7 @@ from rmqcluster.operate.backup.choosing import BackupOffer, Refill
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, QueueName
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.rescues import Candidate
-from rmqcluster.operate.backup.restoring import DEFINITIONS, MESSAGES, TASKS
+from rmqcluster.operate.backup.restore_plan import DEFINITIONS, MESSAGES, TASKS
 from rmqcluster.operate.backup.site import BackupSite
 
 REFILLS_MAX = 200

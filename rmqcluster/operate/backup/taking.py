@@ -36,6 +36,7 @@ from rmqcluster.operate.backup.directory import BackupDirectory, Pruned
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_saving import MessageOptions, MessageSource
 from rmqcluster.operate.backup.references import Reference, dangling
+from rmqcluster.operate.backup.replacing import replacing
 from rmqcluster.operate.backup.rescues import Candidate, LossRecord
 from rmqcluster.operate.backup.retention import is_temporary
 from rmqcluster.operate.backup.site import BackupSite
@@ -99,7 +100,7 @@ def take(site: BackupSite, file: Path, options: BackupOptions) -> Taken:
     if previous and options.messages is None and any(queue.is_saved for queue in previous.saved_queues or ()):
         raise _refusal(f"{file} has messages, and this backup would have none. Add --messages, or choose another name")
     set_aside: Path | None = None
-    with archive.replacing(path, lambda: set_aside or path) as stream:
+    with replacing(path, lambda: set_aside or path) as stream:
         at = datetime.now(UTC)
         contents, lacking = _read_brokers(site)
         if previous and not continues(contents, {previous.manifest.cluster_id}):
@@ -132,7 +133,7 @@ def take_generation(site: BackupSite, path: Path, keep: int, options: BackupOpti
     """
     directory.create(path)
     file: Path
-    with archive.replacing(path / directory.STEM, lambda: file, shown=path) as stream:
+    with replacing(path / directory.STEM, lambda: file, shown=path) as stream:
         backups = directory.read(path, options.key)
         at = datetime.now(UTC)
         contents, lacking = _read_brokers(site)

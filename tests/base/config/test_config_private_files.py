@@ -12,6 +12,7 @@ from rmqcluster.base.config import private_files
 from rmqcluster.base.config.private_files import Private, kind
 from rmqcluster.operate.backup import archive
 from rmqcluster.operate.backup.contents import Inventory
+from rmqcluster.operate.backup.replacing import replacing
 
 
 def openssl(words, given=b""):
@@ -106,7 +107,7 @@ def test_well_known_files(tmp_path, name, content, expected):
 @pytest.mark.parametrize("size", [0, 2 * private_files.HEAD_BYTES])
 def test_a_backup_under_any_name(tmp_path, size):
     manifest = archive.Manifest(datetime.now(UTC), "id", "0.5.0", "4.2.5", None)
-    with archive.replacing(tmp_path / "monday") as file:
+    with replacing(tmp_path / "monday") as file:
         archive.write(file, manifest, Inventory({}, {}), lambda sink: sink(os.urandom(size)))
 
     assert kind(tmp_path / "monday") is Private.BACKUP

@@ -13,6 +13,7 @@ import pytest
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate.backup import archive
+from rmqcluster.operate.backup.replacing import replacing
 from tests.support.backup_rig import permission, queue, user
 
 FILE = Path("b.zip")
@@ -171,7 +172,7 @@ def test_what_would_fail_half_way_is_refused_before_any_change(broker, run, save
     broker.down = {"rabbit@c"}
     assert "Start rabbit@c" in run(*RESTORE)[1]
     broker.down = set()
-    with archive.opened(FILE) as found, archive.replacing(FILE) as file:
+    with archive.opened(FILE) as found, replacing(FILE) as file:
         found.contents.definitions["parameters"] = [{"vhost": "/fog", "component": "shovel", "name": "s"}]
         archive.write(file, replace(found.manifest, database=archive.Dumped(1, "0001", 0)), found.contents, bool)
     assert "needs rabbitmq_shovel" in run(*RESTORE)[1]
@@ -219,7 +220,7 @@ def test_a_backup_that_the_brokers_do_not_note_is_kept_and_reported(broker, run)
 
 
 def test_two_backups_do_not_share_a_file_and_a_killed_one_is_no_obstacle(run):
-    with archive.replacing(FILE):
+    with replacing(FILE):
         assert run(*BACKUP)[0] == 75
     Path(".b.zip.new").write_bytes(b"left by a killed run" * 1000)
 

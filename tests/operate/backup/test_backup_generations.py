@@ -13,8 +13,9 @@ import pytest
 
 from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.applied import Applied, DefinitionsSource
-from rmqcluster.operate.backup import archive, retention, taking
+from rmqcluster.operate.backup import retention, taking
 from rmqcluster.operate.backup.database import DatabaseFacts, TaskDatabase
+from rmqcluster.operate.backup.replacing import replacing
 from rmqcluster.operate.backup.retention import BackupGeneration, RowCount
 from rmqcluster.tasks.storage.schema import LANDMARK
 from tests.support.backup_rig import binding, exchange, queue, user
@@ -168,7 +169,7 @@ def test_foreign_files_stay_and_leftovers_go(run, two_nights):
 
 
 def test_a_second_run_at_once_changes_nothing(run, two_nights):
-    with archive.replacing(DIRECTORY / "rmqcluster", lambda: Path("elsewhere")):
+    with replacing(DIRECTORY / "rmqcluster", lambda: Path("elsewhere")):
         assert run(*BACKUP)[0] == 75
     assert numbers() == [1, 2]
 
@@ -188,7 +189,7 @@ def test_a_full_disk_deletes_nothing(run, two_nights, monkeypatch):
 
 
 def test_a_file_that_does_not_read_back_deletes_nothing(run, two_nights, monkeypatch):
-    monkeypatch.setattr(archive, "sync_directory", lambda _: damage(path(3)))
+    monkeypatch.setattr("rmqcluster.operate.backup.replacing.sync_directory", lambda _: damage(path(3)))
 
     assert (run("backup", "kept", "--keep", "1")[0], numbers()) == (1, [1, 2, 3])
 

@@ -8,9 +8,10 @@ import pytest
 
 from rmqcluster.broker.definitions.export import omits_internal_exchanges
 from rmqcluster.broker.definitions.support import Target
-from rmqcluster.operate.backup import archive, brokers, restoring
+from rmqcluster.operate.backup import archive, brokers, importing
 from rmqcluster.operate.backup.database import DatabaseFacts
 from rmqcluster.operate.backup.differences import foreseen
+from rmqcluster.operate.backup.replacing import replacing
 from tests.support.backup_rig import binding, exchange, permission, queue, user
 
 FILE = Path("b.zip")
@@ -67,7 +68,7 @@ def add_tasks(monkeypatch):
             loaded.append(b"".join(dump))
 
     def add():
-        with archive.opened(FILE) as saved, archive.replacing(FILE) as file:
+        with archive.opened(FILE) as saved, replacing(FILE) as file:
             manifest = replace(saved.manifest, database=archive.Dumped(17, "0001", 1))
             archive.write(file, manifest, saved.contents, lambda sink: sink(b"tasks"))
         monkeypatch.setattr("rmqcluster.operate.backup.site.local_database", lambda _: Database())
@@ -186,7 +187,7 @@ def test_the_tasks_do_not_wait_for_a_decision_on_refused_rows(broker, run, mirro
 
 @pytest.mark.ci
 def test_a_row_that_is_refused_unforeseen_costs_only_what_needs_it(broker, run, lived_in, add_tasks, monkeypatch):
-    monkeypatch.setattr(restoring, "SETTLE_SECONDS", 0)
+    monkeypatch.setattr(importing, "SETTLE_SECONDS", 0)
     broker.declare(queues=[queue(f"q{number}") for number in range(40)], parameters=[SHOVEL])
     run(*BACKUP)
     loaded = add_tasks()

@@ -14,6 +14,7 @@ from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, parse_contents
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_restoring import RestoreOptions
 from rmqcluster.operate.backup.points.storage import StorageFailed
+from rmqcluster.operate.backup.restore_plan import check_unoccupied, plan_restore
 from rmqcluster.operate.backup.site import BackupSite
 from tests.support.backup_rig import NODES, MemoryBroker, queue
 
@@ -106,8 +107,8 @@ class Target:
 
     def restore(self, backup, **options):
         """Returns the error with which the restore ends, or None."""
-        planned = restoring.plan(self.site, "the backup", backup, None, options=RestoreOptions(**options))
-        restoring.check_unoccupied(planned)
+        planned = plan_restore(self.site, "the backup", backup, None, options=RestoreOptions(**options))
+        check_unoccupied(planned)
         return restoring.unfinished(planned, restoring.carry_out(self.site, backup, planned, lambda _: None))
 
     def state(self):
@@ -143,7 +144,7 @@ def test_a_policy_waits_for_the_messages_if_its_upstream_exists(backup, target):
 
 
 def test_a_plan_fetches_no_message_and_a_restore_each_one_once(backup, target):
-    restoring.plan(target.site, "the backup", backup, None)
+    plan_restore(target.site, "the backup", backup, None)
     assert (backup.fetched, target.steps) == (0, [])
     target.restore(backup)
     assert backup.fetched == 6
