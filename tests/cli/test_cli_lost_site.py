@@ -13,7 +13,7 @@ from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.definitions.desired import with_hash
 from rmqcluster.cli.main import run
 from rmqcluster.cli.maintain import lost_site, restore, restore_progress
-from rmqcluster.cli.passwords_for_points import leave_passwords
+from rmqcluster.cli.maintain.passwords_for_points import leave_passwords
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER
 from rmqcluster.deploy.backups import new_site, sealing

@@ -1,6 +1,6 @@
 """What `up` does for the backup service on hosts over ssh, before and after the members' change."""
 
-from rmqcluster.cli.passwords_for_points import leave_passwords
+from rmqcluster.cli.maintain.passwords_for_points import leave_passwords
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cluster.core.points import SERVICE_REMOVED
 from rmqcluster.deploy.hosts.backups import NAME, HostBackups

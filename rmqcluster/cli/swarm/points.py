@@ -5,7 +5,7 @@ import secrets
 from rmqcluster.base.commands import UP
 from rmqcluster.base.config import backup_service, table
 from rmqcluster.base.text import printable
-from rmqcluster.cli.passwords_for_points import leave_passwords
+from rmqcluster.cli.maintain.passwords_for_points import leave_passwords
 from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.points import SERVICE_REMOVED
 from rmqcluster.deploy.backups.keys import POINTS_KEY_FILE

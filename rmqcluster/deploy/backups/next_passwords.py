@@ -17,15 +17,8 @@ from rmqcluster.broker.account import has_password
 from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.keys import BackupKeys, Undecryptable, encrypt_to
-from rmqcluster.deploy.rollout.model import RolloutPlan, StepKind
 
 _PASSWORD = re.compile(r"(MQ_\w+)_PASS")
-_MAY_CHANGE_PASSWORDS = (StepKind.RESTART, StepKind.FULL_STOP, StepKind.DEFINE)
-
-
-def are_due(plan: RolloutPlan) -> bool:
-    """Tell whether the brokers may take other passwords in this rollout."""
-    return any(step.kind in _MAY_CHANGE_PASSWORDS for step in plan.steps)
 
 
 def as_definitions(files: ClusterFiles, keys: BackupKeys) -> dict[str, Any]:

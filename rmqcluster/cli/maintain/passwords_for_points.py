@@ -3,15 +3,17 @@
 from rmqcluster.cli.terminal import say
 from rmqcluster.deploy.backups import next_passwords
 from rmqcluster.deploy.backups.service_setup import BackupSetup
-from rmqcluster.deploy.rollout.model import RolloutPlan
+from rmqcluster.deploy.rollout.model import RolloutPlan, StepKind
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.targets.base import ClusterTarget
 
+_MAY_CHANGE_PASSWORDS = (StepKind.RESTART, StepKind.FULL_STOP, StepKind.DEFINE)
+
 
 def leave_passwords(target: ClusterTarget, setup: BackupSetup, plan: RolloutPlan) -> None:
     """Leave the wanted passwords in the brokers. A failure stops nothing, since the rollout may be what cures them."""
-    if not next_passwords.are_due(plan):
+    if not any(step.kind in _MAY_CHANGE_PASSWORDS for step in plan.steps):
         return
     try:
         target.ask(BackupRequest("declare", next_passwords.as_definitions(setup.files, setup.keys)))
