@@ -312,6 +312,8 @@ BACKUP_S3_ENDPOINT = _backup.shown("BACKUP_S3_ENDPOINT", None, _web_address)
 """the S3 server, if it is not Amazon's"""
 BACKUP_S3_REGION = _backup.shown("BACKUP_S3_REGION", None, _visible)
 """the bucket's region"""
+BACKUP_S3_CA = _backup.masked("BACKUP_S3_CA", None, str)
+"""the certificate of that server's private CA, in PEM on one line"""
 BACKUP_S3_KEY_ID = _backup.secret("BACKUP_S3_KEY_ID", None, _visible)
 """the access key's ID"""
 BACKUP_S3_SECRET = _backup.secret("BACKUP_S3_SECRET", None, parse.password)

@@ -5,6 +5,7 @@
 
 import base64
 import re
+import ssl
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -18,6 +19,7 @@ from rmqcluster.errors import ConfigurationError
 TO = "BACKUP_TO"
 S3_ENDPOINT = "BACKUP_S3_ENDPOINT"
 S3_REGION = "BACKUP_S3_REGION"
+S3_CA = "BACKUP_S3_CA"
 S3_KEY_ID = "BACKUP_S3_KEY_ID"
 S3_SECRET = "BACKUP_S3_SECRET"  # noqa: S105
 SSH_KEY_FILE = "BACKUP_SSH_KEY_FILE"
@@ -31,6 +33,7 @@ _PREFIX_PART = re.compile(r"(?!\.\.?\Z)[A-Za-z0-9._=+,!-]+")
 _REGION = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _USER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._@-]{0,127}")
 _VISIBLE = re.compile(r"[\x21-\x7e]+")
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
 _HOST_KEY = re.compile(r"(?<![^\s,])(ssh-ed25519|ssh-rsa|ecdsa-sha2-nistp(?:256|384|521))[ \t]+([A-Za-z0-9+/]+=*)")
 
 
@@ -42,6 +45,7 @@ class S3Destination:
     secret: Secret
     endpoint: str = ""  # empty for Amazon's
     region: str = DEFAULT_REGION
+    ca: str = field(default="", repr=False)  # certificates in PEM, which are trusted beside the system's
 
     def __str__(self) -> str:
         return f"s3://{self.bucket}/{self.prefix}".removesuffix("/")
@@ -123,7 +127,7 @@ def _s3(url: SplitResult, settings: Mapping[str, str], source: str) -> S3Destina
     if not _REGION.fullmatch(region):
         raise ConfigurationError(f"{S3_REGION} must be the name of a region, such as eu-central-1")
     key_id, secret = (_login(settings, name, source) for name in (S3_KEY_ID, S3_SECRET))
-    return S3Destination(url.netloc, "/".join(parts), key_id, secret, _endpoint(settings), region)
+    return S3Destination(url.netloc, "/".join(parts), key_id, secret, _endpoint(settings), region, _ca(settings))
 
 
 def _login(settings: Mapping[str, str], name: str, source: str) -> Secret:
@@ -144,6 +148,22 @@ def _endpoint(settings: Mapping[str, str]) -> str:
     if url is None or not is_url or not all(_PREFIX_PART.fullmatch(part) for part in url.path.split("/") if part):
         raise ConfigurationError(f"{S3_ENDPOINT} must be a URL without a login, such as https://s3.example.com:9000")
     return url.geturl().rstrip("/")
+
+
+def _ca(settings: Mapping[str, str]) -> str:
+    """Return the certificates in BACKUP_S3_CA, where they may be on one line."""
+    text = settings.get(S3_CA, "").strip()
+    if not text:
+        return ""
+    try:
+        pem = "".join(ssl.DER_cert_to_PEM_cert(base64.b64decode(body)) for body in _CERTIFICATE.findall(text))
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
+    except (ssl.SSLError, ValueError):
+        raise ConfigurationError(
+            f"{S3_CA} must be the CA's certificate itself, in quotes and on one line, as this prints it:  "
+            "xargs < ca.pem"
+        ) from None
+    return pem
 
 
 def _sftp(url: SplitResult, settings: Mapping[str, str], source: str) -> SftpDestination:

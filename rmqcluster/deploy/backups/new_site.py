@@ -7,7 +7,13 @@ from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.backups import destination
 from rmqcluster.deploy.backups.cluster_files import OUTSIDE, ClusterFiles, SavedFile
 
-_S3_LOGIN = (destination.S3_ENDPOINT, destination.S3_REGION, destination.S3_KEY_ID, destination.S3_SECRET)
+_S3_LOGIN = (
+    destination.S3_ENDPOINT,
+    destination.S3_REGION,
+    destination.S3_CA,
+    destination.S3_KEY_ID,
+    destination.S3_SECRET,
+)
 _SSH_KEY = f"{OUTSIDE}/backup_ssh_key"
 _ONE_NODE = re.compile(r"\s*node\.(?:hostname|id)\s*==\s*(\S+)\s*")
 
@@ -30,7 +36,9 @@ def with_destination(
     `ssh_key` is the private key for sftp, and None for S3.
     """
     if ssh_key is None:
-        return saved.with_settings({destination.TO: address, **{name: login.get(name, "") for name in _S3_LOGIN}})
+        return saved.with_settings(
+            {destination.TO: address, **{name: " ".join(login.get(name, "").splitlines()) for name in _S3_LOGIN}}
+        )
     with_key = ClusterFiles({**saved.files, _SSH_KEY: SavedFile(ssh_key)})
     host_key = " ".join(login[destination.SSH_HOST_KEY].split())
     return with_key.with_settings(

@@ -64,6 +64,8 @@ def test_a_host_key_may_be_any_line_that_has_it(form: str) -> None:
         ("s3://vault/sh\u200bop", {}, "invisible"),
         (S3, {"BACKUP_S3_SECRET": ""}, "Set BACKUP_S3_SECRET"),
         (S3, {"BACKUP_S3_KEY_ID": "hushed id"}, "BACKUP_S3_KEY_ID has a character"),
+        (S3, {"BACKUP_S3_CA": "ca.pem"}, "BACKUP_S3_CA must be"),
+        (S3, {"BACKUP_S3_CA": "-----BEGIN CERTIFICATE----- AAAA -----END CERTIFICATE-----"}, "BACKUP_S3_CA must be"),
         (S3, {"BACKUP_S3_REGION": "EU (Frankfurt)"}, "BACKUP_S3_REGION"),
         (S3, {"BACKUP_S3_ENDPOINT": "minio:9000"}, "BACKUP_S3_ENDPOINT must be a URL"),
         (S3, {"BACKUP_S3_ENDPOINT": "http://minio:port"}, "BACKUP_S3_ENDPOINT must be a URL"),

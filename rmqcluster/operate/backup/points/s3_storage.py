@@ -10,12 +10,12 @@ from obstore.exceptions import AlreadyExistsError, BaseError, NotFoundError, Pre
 from obstore.store import S3Store
 
 from rmqcluster.base.text import printable
-from rmqcluster.deploy.backups.destination import S3_ENDPOINT, S3_KEY_ID, S3_REGION, S3_SECRET, TO, S3Destination
+from rmqcluster.deploy.backups.destination import S3_CA, S3_ENDPOINT, S3_KEY_ID, S3_REGION, S3_SECRET, TO, S3Destination
 from rmqcluster.operate.backup.points.patience import PATIENCE_SECONDS
 from rmqcluster.operate.backup.points.storage import StorageFailed, StorageFull
 
 if TYPE_CHECKING:
-    from obstore.store import S3Config, S3Credential
+    from obstore.store import ClientConfig, S3Config, S3Credential
 
 # obstore does not show an upload's progress, so each gets the time that it would take at this rate.
 SLOWEST_BYTES_PER_SECOND = 64 * 1024
@@ -101,6 +101,14 @@ class S3Storage:
             endpoint = destination.endpoint or _amazon(destination.region)
             patience = timedelta(seconds=self._patience_seconds)
             silence = patience + timedelta(seconds=size_class / SLOWEST_BYTES_PER_SECOND)
+            options: ClientConfig = {
+                "allow_http": destination.endpoint.startswith("http://"),
+                "connect_timeout": patience,
+                "read_timeout": silence,
+                "timeout": silence + timedelta(seconds=REQUEST_SECONDS_MAX),
+            }
+            if destination.ca:
+                options["root_certificate"] = destination.ca
             self._stores[size_class] = S3Store(
                 destination.bucket,
                 prefix=destination.prefix or None,
@@ -109,12 +117,7 @@ class S3Storage:
                 region=destination.region,
                 virtual_hosted_style_request=False,
                 credential_provider=self._login,
-                client_options={
-                    "allow_http": destination.endpoint.startswith("http://"),
-                    "connect_timeout": patience,
-                    "read_timeout": silence,
-                    "timeout": silence + timedelta(seconds=REQUEST_SECONDS_MAX),
-                },
+                client_options=options,
                 retry_config={"max_retries": 3, "retry_timeout": patience},
             )
         return self._stores[size_class]
@@ -145,7 +148,7 @@ class S3Storage:
         for sign, reason in (
             ("ConnectionRefused", "the connection was refused"),
             ("dns error", "the server's name is unknown"),
-            ("InvalidCertificate", "its certificate is not trusted; SSL_CERT_FILE can name a file with its CA"),
+            ("InvalidCertificate", f"its certificate is not trusted; a private CA goes into {S3_CA}"),
             ("TimedOut", "it has not answered in time"),
         ):
             if sign in text:

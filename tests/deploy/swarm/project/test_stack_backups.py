@@ -14,6 +14,7 @@ from rmqcluster.deploy.swarm.project import environment, publishing, wanted
 from rmqcluster.deploy.swarm.project.backup_wiring import DIRECTORY, STANDBY
 from rmqcluster.errors import ConfigurationError
 from tests.deploy.swarm.stack_places import GIVEN, add, assert_docker_takes, made
+from tests.support.certificates import Authority
 
 ON_S3 = {"BACKUP_TO": "s3://vault/shop", "BACKUP_S3_KEY_ID": "canary-id", "BACKUP_S3_SECRET": "canary-secret"}
 HOST_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI" + "A" * 43
@@ -170,6 +171,14 @@ def test_with_one_manager_it_also_runs_beside_another_member(tmp_path):
     assert Swarm().prepare(place).render()["services"].keys() == services.keys() - {STANDBY}
     assert STANDBY not in Swarm(managers=1).prepare(place, SINGLE_HOST="1").render()["services"]
     assert STANDBY not in Swarm(managers=1).prepare(place, BACKUP_PLACEMENT="node.id != n1").render()["services"]
+
+
+def test_the_service_gets_the_private_ca_of_s3(tmp_path):
+    ca = " ".join(Authority(tmp_path, "ca").certificate.read_text().split())
+    (tmp_path / "stack").mkdir()
+    project = Swarm().prepare(directory(tmp_path / "stack", **ON_S3, BACKUP_S3_CA=ca))
+
+    assert (project.render()["services"][BACKUP]["environment"]["BACKUP_S3_CA"], project.warnings) == (ca, ())
 
 
 def test_the_key_for_sftp_is_a_secret_and_is_not_sealed(tmp_path):

@@ -1,6 +1,7 @@
 """Each storage keeps the same promises, on a real file system, MinIO and sshd."""
 
 import os
+import ssl
 import subprocess
 import sys
 import threading
@@ -21,8 +22,10 @@ from rmqcluster.operate.backup.points.patience import STUCK_MAX, CallStalled, Pa
 from rmqcluster.operate.backup.points.storage import Storage, StorageFailed, StorageFull
 from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.operate.backup.points.rig import KEY
+from tests.support.certificates import Authority
 from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 from tests.support.points import add_point, records, records_of, restored
+from tests.support.receivers import Webhook
 from tests.support.storage_servers import StorageServer, s3_server, sftp_server, small_disk, ssh_key
 
 SERVERS = {"s3": s3_server, "sftp": sftp_server}
@@ -324,6 +327,26 @@ def test_a_writer_that_is_really_killed_loses_no_point(
 
         assert len(storage.list("packs")) == 3 * len(restored(storage, KEY))
         assert storage.list("unfinished") == {}
+
+
+def test_s3_trusts_a_private_ca_only_if_it_is_given(tmp_path: Path) -> None:
+    authority, other = (Authority(tmp_path, name) for name in ("ca", "other"))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.sign("server", "DNS:localhost"))
+
+    def failure_with(*trusted: Authority) -> str:
+        settings = {"BACKUP_TO": "s3://vault", "BACKUP_S3_KEY_ID": "id", "BACKUP_S3_SECRET": "hushed"}
+        settings["BACKUP_S3_ENDPOINT"] = f"https://localhost:{server.port}"
+        settings["BACKUP_S3_CA"] = " ".join(word for each in trusted for word in each.certificate.read_text().split())
+        with pytest.raises(StorageFailed) as caught:
+            open_storage(configured_destination(settings)).get("format.json")
+        return str(caught.value)
+
+    with Webhook(403, context) as server:
+        assert all("BACKUP_S3_CA" in failure for failure in (failure_with(), failure_with(other)))
+        assert server.calls == []
+        failure_with(other, authority)
+        assert set(server.calls) == {"/vault/format.json"}
 
 
 def test_a_directory_syncs_a_file_before_it_has_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
