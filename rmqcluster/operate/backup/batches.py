@@ -8,7 +8,7 @@ the length and CRC-32 of the records.
 import struct
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, NamedTuple, Self
 
@@ -56,7 +56,7 @@ class SavedQueue:
         return bool(self.messages) or self.omission is None
 
     def as_json(self) -> dict[str, Any]:
-        return asdict(self)
+        return {name: getattr(self, name) for name in self.__dataclass_fields__}  # `asdict` takes ten times as long
 
     @classmethod
     def from_json(cls, row: Any) -> Self:

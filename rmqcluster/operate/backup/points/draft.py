@@ -12,7 +12,7 @@ from rmqcluster.operate.backup.points.deltas import as_text
 from rmqcluster.operate.backup.points.documents import store_document
 from rmqcluster.operate.backup.points.manifests import Document, PointManifest
 from rmqcluster.operate.backup.points.packs import PACK_BYTES, Pack, by_pack, pack_of, packed, unpacked, worth_rewriting
-from rmqcluster.operate.backup.points.point import PACK_LIST, Point, PointContents
+from rmqcluster.operate.backup.points.point import PACK_LIST, QUEUES, Point, PointContents
 from rmqcluster.operate.backup.points.summary import Pin, PointSummary
 from rmqcluster.operate.backup.points.tasks import HeldTasks
 from rmqcluster.operate.backup.points.upload import Upload
@@ -101,6 +101,7 @@ class Draft:
             kept=tuple(sorted(kept)),
         )
         self._upload.publish(PointManifest(summary, stored, self._next_blob), [pack.stored for pack in packs])
+        self._upload.queues[stored[QUEUES].sha256] = tuple(contents.queues)
         return summary
 
     def _flush(self) -> None:

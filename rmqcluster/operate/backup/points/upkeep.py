@@ -35,20 +35,20 @@ class RepositoryUpkeep:
         self._rounds = 0
         self._old_strays: set[str] = set()
 
-    def look(self) -> tuple[PointListing, dict[str, int]]:
+    def look(self, listing: PointListing | None = None) -> tuple[PointListing, dict[str, int]]:
         """Return the manifests, and the sizes of all objects."""
-        listing = self._repository.listing()
+        listing = listing or self._repository.listing()
         for problem in listing.problems.values():
             if isinstance(problem, NewerPointFormat):
                 raise problem
         return listing, {**listing.sizes, **self._repository.sizes(objects.PACKS)}
 
-    def abandon_unfinished(self) -> tuple[PointListing, dict[str, int]]:
+    def abandon_unfinished(self, listing: PointListing | None = None) -> tuple[PointListing, dict[str, int]]:
         """Remove the packs of a point that was never completed, and return what `look` finds afterwards.
 
         Its writer may still be alive. So its number is taken first, and its packs go only if that has succeeded.
         """
-        listing, sizes = self.look()
+        listing, sizes = self.look(listing)
         self._storage.discard_unfinished()
         unfinished = [name for name in self._recent(listing, sizes) if number_of(name) > listing.highest_number]
         if not unfinished:

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from rmqcluster.errors import CommandFailed
+from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.points import manifests, objects
 from rmqcluster.operate.backup.points.bound import Bound
 from rmqcluster.operate.backup.points.manifests import PointManifest
@@ -40,9 +41,10 @@ class Upload:
     number: int
     origin: str
     room: VolumeRoom | None
-    # These two belong to the writer, and outlast this point.
+    # These three belong to the writer, and outlast this point.
     lost: set[Stored]
     copies: dict[Stored, bytes]  # the encrypted objects of the newest documents
+    queues: dict[str, tuple[HeldQueue, ...]]  # those of the last point that it has written, by their document's hash
     uploaded_bytes: int = 0
 
     def is_lost(self, stored: Stored) -> bool:

@@ -8,12 +8,13 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from rmqcluster.deploy.backups.keys import BackupKey
+from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.points import expiry, objects
 from rmqcluster.operate.backup.points.bound import Bound
 from rmqcluster.operate.backup.points.checking import ObjectCheck
 from rmqcluster.operate.backup.points.draft import Draft
 from rmqcluster.operate.backup.points.objects import Stored
-from rmqcluster.operate.backup.points.point import Point
+from rmqcluster.operate.backup.points.point import QUEUES, Point
 from rmqcluster.operate.backup.points.repository import PointListing, Repository
 from rmqcluster.operate.backup.points.storage import Storage
 from rmqcluster.operate.backup.points.upkeep import RepositoryUpkeep
@@ -42,12 +43,16 @@ class PointWriter:
         self._check = ObjectCheck(self.repository.reader)
         self._bound = None if limit_bytes is None else Bound(storage, limit_bytes)
         self._copies: dict[Stored, bytes] = {}
+        self._queues: dict[str, tuple[HeldQueue, ...]] = {}
         self._cramped_at: float | None = None
         self._lost: set[str] = set()
 
-    def begin(self) -> Draft:
-        """Begin the next point. Any earlier draft, also one of another process, can no longer be completed."""
-        listing, sizes = self._upkeep.abandon_unfinished()
+    def begin(self, listing: PointListing | None = None) -> Draft:
+        """Begin the next point. Any earlier draft, also one of another process, can no longer be completed.
+
+        A `listing` that the caller has just made saves its requests.
+        """
+        listing, sizes = self._upkeep.abandon_unfinished(listing)
         if not listing.is_labelled:
             self._label()
         previous = self._checked_previous(listing, sizes)
@@ -59,7 +64,9 @@ class PointWriter:
         number = listing.highest_number + 1
         newest = next(reversed(listing.points), None)
         origin = objects.origin(str(self._storage), newest.at if newest else None)
-        upload = Upload(self.repository, self._storage, number, origin, room, self._check.damaged, self._copies)
+        self._queues = {}
+        remembered = (self._check.damaged, self._copies, self._queues)
+        upload = Upload(self.repository, self._storage, number, origin, room, *remembered)
         return Draft(upload, previous, newest)
 
     def expire(self) -> Expired:
@@ -94,6 +101,8 @@ class PointWriter:
             self._lost |= {stored.name for stored in unreadable}
             return None
         point = Point(self.repository.reader, newest, self._copies)
+        if (queues := self._queues.get(newest.documents[QUEUES].sha256)) is not None:
+            point.queues = queues  # Parsing thousands of them again would be most of a point's work.
         lost = self._check.run([*needed, *(pack.stored for pack in point.packs)], sizes)
         self._lost |= {stored.name for stored in lost}
         for stored in lost & needed:  # Earlier points may share it, and this repairs them too.

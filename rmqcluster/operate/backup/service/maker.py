@@ -76,7 +76,7 @@ class PointMaker:
         self._may_expire = True
         estimates = self._estimates(brokers, before.inventory)
         losses = known_losses(brokers.evaluate) or []
-        draft = self._writer.begin()
+        draft = self._writer.begin(listing)
         try:
             contents, held = self._read(brokers, draft, before, listing.points, draft.too_large(estimates))
             pins, kept = self._protection(draft, contents, held, self._unhandled(losses, listing.points), listing)

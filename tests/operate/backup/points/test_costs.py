@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.deploy.backups.destination import DirectoryDestination
+from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.points import deltas
 from rmqcluster.operate.backup.points.opening import open_storage
 from rmqcluster.operate.backup.points.packs import PACK_BYTES
@@ -44,6 +45,18 @@ def test_one_changing_queue_among_many_uploads_little(queues: int, points: int) 
         assert storage.written_bytes < 6 * KIB
 
     assert records_of(Repository(storage, KEY).point(last.number)) == records(backlog)
+
+
+def test_a_writer_parses_only_the_queues_of_another_writers_point(monkeypatch: pytest.MonkeyPatch) -> None:
+    storage = MemoryStorage()
+    writer = PointWriter(storage, KEY)
+    add_point(writer, {"orders": {1: b"ours"}})
+    with monkeypatch.context() as patch:
+        patch.delattr(HeldQueue, "from_json")
+        add_point(writer, {"orders": {1: b"ours"}})
+    add_point(PointWriter(storage, KEY), {"mail": {1: b"theirs"}})
+
+    assert list(writer.begin().held_queues()) == [("/", "mail")]
 
 
 @pytest.mark.slow
