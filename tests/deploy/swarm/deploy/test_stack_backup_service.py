@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.base.process.programs import Completed
-from rmqcluster.cluster.core.points import SERVICE_REMOVED
+from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER, SERVICE_REMOVED
 from rmqcluster.deploy.backups.keys import KEY_FILE
 from rmqcluster.deploy.swarm.facts import BACKUP
 from rmqcluster.deploy.swarm.project import environment
@@ -48,9 +48,16 @@ def test_a_rotation_reaches_it_at_once_and_leaves_no_old_directory(swarm, run, m
     monkeypatch.setattr("rmqcluster.cli.swarm.rotate.place", lambda _: nullcontext(swarm))
     set_values(BACKUP="1")
     run("up")
+    swarm.changes.clear()
 
+    def ask(_, request):
+        if isinstance(request, BackupRequest):
+            swarm.changes.extend(row["name"] for row in request.argument["global_parameters"])
+
+    monkeypatch.setattr(StackTarget, "ask", ask)
     code, out, _ = run("rotate", "MQ_APP1_PASS", "--yes")
 
+    assert swarm.changes[0] == PASSWORDS_PARAMETER
     assert (code, swarm.changes[-1]) == (0, f"deploy {BACKUP}")
     assert f"{BACKUP}: gets this directory as it is now" in out
     assert len([name for name in swarm.known_secrets if "backup_directory" in name]) == 1
