@@ -9,6 +9,7 @@ Somebody may be copying a repository here, whose manifests have yet to arrive, s
 import sys
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from datetime import datetime
 
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.operate.backup.points import expiry, manifests, objects
@@ -137,6 +138,6 @@ class RepositoryUpkeep:
 
     def _recent(self, listing: PointListing, sizes: Mapping[str, int]) -> list[str]:
         """Return the packs that were uploaded here for the newest point, or since."""
-        times = [point.at for point in listing.points[-2:]]
+        times: list[datetime | None] = [point.at for point in listing.points[-2:]]
         origins = tuple(objects.origin(str(self._storage), at) for at in times or [None])
         return [name for name in sizes if name.endswith(origins)]

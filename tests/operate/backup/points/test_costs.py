@@ -78,7 +78,9 @@ def test_a_queue_that_grows_for_3000_points_uploads_little() -> None:
 
     point = writer.repository.point(3000)
     assert sum(uploads[-500:]) / 500 < 8 * KIB
-    assert max(uploads) < 200 * KIB
+    # Small packs are merged into one whenever the queue has doubled, which copies it once.
+    assert sum(upload > 100 * KIB for upload in uploads) <= 2
+    assert max(uploads) < queue.parts[0].blob.size * len(queue.parts)
     assert len(point.packs) < 60
     assert len(records_of(point)["events"]) == 3000
 
