@@ -69,6 +69,8 @@ def test_the_first_view_is_small_and_whole(browser: Browser, address: str, forme
     expect(page.locator(".members li")).to_contain_text([re.compile(r"heartbeat .* ago.*leads \d.*up \d")] * 3)
     await_verdict(page, "HEALTHY")
     expect(titles(page)).to_have_text(["The cluster was founded"])
+    expect(page.locator("#warnings p")).to_have_text(["none"])
+    expect(page.locator(".acts dd")).to_have_text(["nothing", "nothing"])
     picture(page, "healthy", last="#history")
     assert_everybody_can_use(page)
     page.close()
@@ -150,6 +152,7 @@ def test_after_a_thaw_nothing_contradicts_the_headline(page: Page, formed: Clust
     broker = formed.broker_pid(2)
     formed.pause_process(broker)
     try:
+        expect(page.locator("#queues")).to_contain_text("no replica runs on rmq2")
         expect(page.locator(".members")).to_contain_text("replicas do not run")
         views = record_views(page)
     finally:

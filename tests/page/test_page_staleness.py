@@ -115,6 +115,13 @@ def test_after_a_thaw_the_cards_and_the_queues_agree_with_the_headline(page: Pag
     assert "replica" not in page.locator("main").inner_text()
 
 
+def test_a_dead_member_runs_no_replica_whatever_the_statistics_still_say(page: Page, member: ServedMember) -> None:
+    member.observe(without_c())
+
+    expect(page.locator(".members li").last).to_contain_text("10 replicas do not run")
+    expect(page.locator(".members li").last.get_by_role("link", name="console")).to_have_count(0)
+
+
 def test_a_status_that_keeps_changing_does_not_hold_up_the_queues(page: Page, member: ServedMember) -> None:
     expect(page.locator("#queues")).to_contain_text("none of 10 queues")
     member.queue_count = 11

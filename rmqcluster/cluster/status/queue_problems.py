@@ -95,12 +95,13 @@ def ready_in_words(ready: int | None, held_dead_letters: int | None) -> str:
 
 
 def by_member(queues: Iterable[Queue]) -> dict[str, dict[str, int]]:
-    """Count, for each node, the queues that it leads and those of its replicas that do not run."""
+    """Count, for each node, the queues that it leads, its replicas, and those of them that do not run."""
     by_node: dict[str, dict[str, int]] = {}
     for queue in queues:
         for node in queue.replicas:
-            counts = by_node.setdefault(node, {"leaders": 0, "replicas_away": 0})
+            counts = by_node.setdefault(node, {"leaders": 0, "replicas": 0, "replicas_away": 0})
             counts["leaders"] += node == queue.leader and node in queue.online
+            counts["replicas"] += 1
             counts["replicas_away"] += node not in queue.online
     return by_node
 

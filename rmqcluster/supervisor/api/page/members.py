@@ -70,8 +70,9 @@ def _bar(css_class: str, percent: float) -> str:
 
 def _places(member: MemberStatus, is_linked: bool) -> str:
     """Return links to the member's management console and its own status page, or "" unless `is_linked`."""
+    console = None if member.running is False else member.management
     targets = (
-        ("console", "https" if member.tls == "only" else "http", member.management),
+        ("console", "https" if member.tls == "only" else "http", console),
         ("its page", "http", member.http),
     )
     if not is_linked:

@@ -214,7 +214,7 @@ async function count() {
     label.textContent = member ? "leads " + counted(member.leaders, "queue") : "";
   }
   for (const label of main.querySelectorAll("[data-away]")) {
-    const away = members[label.dataset.away]?.replicas_away;
+    const away = members[label.dataset.away]?.replicas; // All of them, since its broker does not serve.
     label.textContent = away ? `${counted(away, "replica")} ${away === 1 ? "does" : "do"} not run` : "";
   }
 }
