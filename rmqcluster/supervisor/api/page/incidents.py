@@ -109,4 +109,4 @@ def _events(incident: Incident, shell: Shell, count: int) -> str:
 def _event(event: Event, shell: Shell) -> str:
     """Return one event. Its kind is left out, since that is a name from the source, which the text explains."""
     text = from_member(shown(event.text), shell) or shown(event.shown_kind, 40)
-    return f"<li><time>{utc(event.at)}</time> <b>{escape(who(event.actor))}</b> {escape(text)}</li>"
+    return f"<li><time>{utc(event.at)}</time> <b>{escape(who(event.actor))}:</b> {escape(text)}</li>"
