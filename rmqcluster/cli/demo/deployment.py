@@ -26,6 +26,8 @@ from rmqcluster.cli.validate import CheckResult
 from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.cluster.status.warnings import summary_line
 from rmqcluster.deploy.backups.destination import Destination
+from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
+from rmqcluster.deploy.backups.service_setup import destination_of, is_wanted
 from rmqcluster.deploy.demo import (
     acts,
     backups,
@@ -42,7 +44,7 @@ from rmqcluster.deploy.demo import (
 )
 from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.state import HOST, DemoState
-from rmqcluster.errors import ExitCode, WrongArgument
+from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
 from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
 from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.local import DemoTarget
@@ -213,6 +215,7 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
     """
     demo_path = layout.default_directory()
     request = replace(request, remove_leftovers=options.remove_leftovers)
+    _check_new_destination(demo_path, request, only_plan=options.only_plan)
     if options.only_plan:
         return (
             changes.up(demo_path, request, options)
@@ -245,6 +248,24 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
     code = max(rollout_code, _say_outcome(demo_state))
     say("\n".join([*_addresses(demo_state), *tls.remaining(request.tls, demo_state.tls)]))
     return code
+
+
+def _check_new_destination(demo_path: Path, request: DemoRequest, *, only_plan: bool) -> None:
+    """Refuse new settings for the backup service if its destination does not work with them."""
+    demo_state = state.load(demo_path) if request.backup_settings and acts.is_there(demo_path) else None
+    before = backups.stored(demo_state) if demo_state else backups.OF_NEW_DEMO
+    values = backups.wanted(before, request.backup_settings or {})
+    if values == before or not is_wanted(values) or (destination := destination_of(Path(), values)) is None:
+        return
+    from rmqcluster.operate.backup.points import destination_check  # Its libraries are slow to load.
+
+    keys = (find_keys(demo_state.directory) if demo_state else None) or BackupKeys.generate()
+    try:
+        with waiting_for("the destination", say):
+            destination_check.try_out(destination, keys.points, only_plan=only_plan)
+    except OperationRefused as problem:
+        advice = "Correct it, or unset BACKUP_TO. A demo needs none to restore from an earlier one's points"
+        raise OperationRefused(f"refused, nothing was changed: {problem}.\n{advice}") from problem
 
 
 def _settle(demo_state: DemoState) -> None:

@@ -34,8 +34,8 @@ from rmqcluster.operate.backup.site import BackupSite
 from rmqcluster.operate.backup.sources import RestoreSource
 
 OTHER_SECRETS = (
-    "note: this cluster keeps its own passwords and CA, which applications will need. To get the saved ones back, "
-    "restore on blank hosts, from an empty directory"
+    "note: this cluster keeps its own passwords and CA, which applications will need. To get back those of a lost "
+    "stack or of lost hosts, restore on blank hosts, from an empty directory"
 )
 
 

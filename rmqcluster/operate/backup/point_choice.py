@@ -86,7 +86,9 @@ def for_queues(site: BackupSite, found: PointList, wanted: WantedTime | None, ch
 
 def _all(found: PointList) -> list[ListedPoint]:
     if not found.points:
-        raise choosing.refusal(f"there is no restore point. Name a backup file, or see why:  {Command('status')}")
+        places = " or ".join(str(repository.storage) for repository in found.listings) or "this cluster"
+        advice = f"Check that address, name a backup file, or see why none was made:  {Command('status')}"
+        raise choosing.refusal(f"there is no restore point in {places}. {advice}")
     return found.points
 
 

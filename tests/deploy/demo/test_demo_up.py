@@ -17,13 +17,18 @@ from rmqcluster.cli.demo import changes as demo_rollout
 from rmqcluster.cli.demo import deployment
 from rmqcluster.cli.main import run
 from rmqcluster.cluster.core.model import Marker, Stage
-from rmqcluster.deploy.demo import change, node, platform, rabbitmq
+from rmqcluster.deploy.backups.keys import BackupKey
+from rmqcluster.deploy.demo import backups, change, node, platform, rabbitmq
 from rmqcluster.deploy.demo.platform import DemoPlatform
 from rmqcluster.deploy.rollout import loop
 from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
 from rmqcluster.errors import ExitCode
+from rmqcluster.operate.backup.points import destination_check
+from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
+from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.deploy.demo.platform_rig import rig  # noqa: F401 - a fixture
 from tests.support.builders.flags_by_series import FLAGS
+from tests.support.points import add_point
 from tests.support.printed_lines import closing
 
 HEALTHY = SimpleNamespace(exit_code=0, headline="HEALTHY  3 of 3 members serve", workload=None, operator_shell=PLAIN)
@@ -164,3 +169,29 @@ def test_the_verdict_after_a_change_awaits_the_monitors_repairs(demo, monkeypatc
     monkeypatch.setattr(deployment, "_status", lambda: status.exit_code)
 
     assert run(["--demo", *command, "--yes"]) == 0
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_up_refuses_a_destination_with_another_keys_points(demo, monkeypatch, capsys, tmp_path, is_new):
+    (vault := tmp_path / "vault").mkdir()
+    add_point(PointWriter(DirectoryStorage(vault), BackupKey.generate()), {"orders": {1: b"one"}})
+    monkeypatch.delenv("BACKUP", raising=False)
+    monkeypatch.setenv("BACKUP_TO", str(vault))
+    if is_new:
+        monkeypatch.setenv("DEMO_DIR", str(tmp_path / "new"))
+
+    assert run(["--demo", "up", "--yes"]) == 1
+
+    assert "restore points cannot go to BACKUP_TO" in capsys.readouterr().err
+    assert not (tmp_path / "new").exists()
+    assert backups.stored(demo.demo) == {}
+
+
+def test_up_does_not_try_a_destination_that_the_demo_has_already(demo, monkeypatch, tmp_path):
+    settings = {"BACKUP_TO": str(tmp_path / "vault")}
+    backups.store(demo.demo, settings)
+    monkeypatch.setattr(destination_check, "try_out", lambda *_, **__: pytest.fail("an outage would hold up `up`"))
+    monkeypatch.delenv("BACKUP", raising=False)
+    monkeypatch.setenv("BACKUP_TO", settings["BACKUP_TO"])
+
+    assert run(["--demo", "up", "--plan"]) == 0

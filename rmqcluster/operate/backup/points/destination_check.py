@@ -11,10 +11,11 @@ from dataclasses import replace
 
 from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
-from rmqcluster.deploy.backups.destination import configured_destination
+from rmqcluster.deploy.backups.destination import Destination, configured_destination
+from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.rollout.model import RolloutPlan
-from rmqcluster.errors import RmqclusterError
+from rmqcluster.errors import OperationRefused, RmqclusterError
 from rmqcluster.operate.backup.points import objects
 from rmqcluster.operate.backup.points.opening import open_storage
 from rmqcluster.operate.backup.points.repository import Repository
@@ -22,6 +23,22 @@ from rmqcluster.operate.backup.points.storage import temporary_name
 
 MODULE = "rmqcluster.operate.backup.points.destination_check"
 PATIENCE_SECONDS = 10.0
+
+
+def try_out(destination: Destination, key: BackupKey, *, only_plan: bool) -> bool:
+    """Read from the destination and, without `only_plan`, write to it. Tell whether it has points.
+
+    Raises OperationRefused if that fails, or if its points have another key.
+    """
+    try:
+        with closing(open_storage(destination, patience_seconds=PATIENCE_SECONDS)) as storage:
+            has_points = Repository(storage, key).newest() is not None
+            if not only_plan:
+                storage.put(trial := temporary_name("trial"), b"rmqcluster up has tried this destination\n")
+                storage.delete(trial)
+    except RmqclusterError as error:
+        raise OperationRefused(f"restore points cannot go to BACKUP_TO: {str(error).removesuffix('.')}") from error
+    return has_points
 
 
 def checked(plan: RolloutPlan, setup: BackupSetup, *, only_plan: bool, is_blank: bool, is_stopped: bool) -> RolloutPlan:
@@ -34,15 +51,10 @@ def checked(plan: RolloutPlan, setup: BackupSetup, *, only_plan: bool, is_blank:
     if setup.destination is None:
         return plan
     try:
-        with closing(open_storage(setup.destination, patience_seconds=PATIENCE_SECONDS)) as storage:
-            has_points = Repository(storage, setup.keys.points).newest() is not None
-            if not only_plan:
-                storage.put(trial := temporary_name("trial"), b"rmqcluster up has tried this destination\n")
-                storage.delete(trial)
-    except RmqclusterError as error:
-        problem = f"restore points cannot go to BACKUP_TO: {str(error).removesuffix('.')}"
+        has_points = try_out(setup.destination, setup.keys.points, only_plan=only_plan)
+    except OperationRefused as problem:
         if is_stopped and not setup.is_key_new:
-            return replace(plan, warnings=(*plan.warnings, problem))
+            return replace(plan, warnings=(*plan.warnings, str(problem)))
         return replace(plan, refusals=(*plan.refusals, f"{problem}. To go on without them, set BACKUP=0 in .env"))
     if has_points and is_blank:
         warning = (
