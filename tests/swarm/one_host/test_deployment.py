@@ -83,11 +83,15 @@ def test_it_makes_restore_points_unasked(stack: Stack, images: Images) -> None:
     def is_complete() -> bool:
         return (stack.status().get("backups") or {}).get("complete_point_age_seconds") is not None
 
+    def newest_with_tasks() -> dict[str, object] | None:
+        """The first point may precede the scheduler's first start, when there are no tables of tasks to save."""
+        newest = json.loads(stack.succeeds("backup", "list", "--json"))["points"][-1]
+        return None if newest["tasks"] is None else newest
+
     wait_until(is_complete, COMES_BACK_SECONDS, "the status has a point that lacks nothing")
-    newest = json.loads(stack.succeeds("backup", "list", "--json"))["points"][-1]
+    newest = wait_until(newest_with_tasks, COMES_BACK_SECONDS, "the newest point has the task database")
 
     assert (newest["place"], newest["directory_included"]) == ("the volume on manager1", True)
-    assert newest["tasks"] is not None
 
 
 @pytest.mark.smoke
