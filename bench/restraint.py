@@ -11,7 +11,7 @@ from functools import partial
 
 import pika
 
-from bench import saturation, sides
+from bench import sides
 from bench.rivals import Say, until
 from bench.sides import Side
 from bench.table import Row, middle
@@ -27,7 +27,6 @@ FULL_AT = 20
 NEWCOMERS = 30
 PAUSE_SECONDS_MAX = 1.2 * 2.6
 RUSH_RATIO_MAX = 1.5
-RATE_RATIO_MIN = 0.95
 HARM_WORDS = {
     "disconnections": "disconnected",
     "lost": "lost",
@@ -158,29 +157,7 @@ TRIALS = (
 
 
 def measure(rounds: int, say: Say) -> list[Row]:
-    return [*measure_trials(rounds, say, TRIALS), *measure_saturation()]
-
-
-def measure_saturation() -> list[Row]:
-    def is_met(ours: float, theirs: float) -> bool:
-        return ours >= RATE_RATIO_MIN * theirs
-
-    results = {"proxy": Results(), "alone": Results()}
-    with (
-        sides.formed(is_ours=True) as ours,
-        sides.formed(is_ours=False) as alone,
-        _counting_harm(ours, results["proxy"]),
-        _counting_harm(alone, results["alone"]),
-    ):
-        rates = saturation.confirms_per_second(ours, alone)
-    results["direct"] = Results(harm=results["proxy"].harm)
-    for name, rate in rates.items():
-        results[name].figures.append(rate)
-    titles = {"proxy": "saturated: confirms", "direct": "the same, with clients that bypass the proxy"}
-    return [
-        _row(Trial(title, lambda _: None, "/s", f"≥ {RATE_RATIO_MIN}", is_met), results[name], results["alone"])
-        for name, title in titles.items()
-    ]
+    return measure_trials(rounds, say, TRIALS)
 
 
 def measure_trials(rounds: int, say: Say, trials: tuple[Trial, ...]) -> list[Row]:

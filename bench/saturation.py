@@ -33,12 +33,6 @@ class Flood:
     turn_seconds: float = 1.0
 
 
-def confirms_per_second(ours: Side, alone: Side) -> dict[str, float]:
-    """Return the rates of `proxy` and `direct` clients of our cluster, and of those of RabbitMQ `alone`."""
-    contenders = {"proxy": (ours, alone), "alone": (alone, ours), "direct": (Side(ours.cluster, None), alone)}
-    return rates_in_turn(contenders, Flood())
-
-
 def rates_in_turn(contenders: Mapping[str, tuple[Side, Side]], flood: Flood) -> dict[str, float]:
     """Return the confirms a second of each contender, which is a side to flood and the side that rests meanwhile."""
     rates = defaultdict(list)

@@ -5,12 +5,15 @@ import resource
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass
+from urllib.parse import urlencode
 
 import pika
 
 from bench.hostloss import OURS
 from bench.rivals import until
 from bench.table import version
+from rmqcluster.base.config.settings import TlsMode, TlsSettings
+from rmqcluster.broker.conf import distribution
 from rmqcluster.broker.version import as_numbers, find_scripts
 from rmqcluster.deploy.demo import layout, services, setups
 from rmqcluster.deploy.demo.state import HOST, MARKER
@@ -44,6 +47,7 @@ class BrokersAlone(NetCluster):  # type: ignore[misc]
             ours = self.environment(number)
             environment = {name: ours[name] for name in _KEPT_VARIABLES}
             environment |= {"RABBITMQ_CONFIG_FILE": str(file), "RABBITMQ_USE_LONGNAME": "true"}
+            environment["RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"] = " ".join(distribution.flags(self._tls()))
             argv = [find_scripts(os.environ).path("rabbitmq-server")]
             with self.network.inside(machine(number)):
                 services.spawn(argv, environment, self.demo.log_file(number), home, self.owner)
@@ -69,7 +73,14 @@ class BrokersAlone(NetCluster):  # type: ignore[misc]
         ]
         if (as_numbers(version()) or (4, 2)) < (4, 2):
             lines.append("cluster_partition_handling = pause_minority")
+        if (tls := self._tls()).is_on:
+            files = {"cacertfile": tls.ca, "certfile": tls.cert, "keyfile": tls.cert}
+            lines += [f"ssl_options.{name} = {file}" for name, file in files.items()]
+            lines.append(f"listeners.ssl.default = {self.demo.node(number).amqps_port}")
         return "".join(f"{line}\n" for line in lines)
+
+    def _tls(self) -> TlsSettings:
+        return TlsSettings(self.demo.tls, self.demo.tls_file("ca"), self.demo.tls_file("member"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,11 +90,12 @@ class Side:
 
     def direct_urls(self, first: int = 1) -> list[str]:
         numbers = sorted(self.cluster.numbers, key=lambda number: number != first)
-        return [self._url(self.cluster.address(number), self.cluster.demo.node(number).amqp_port) for number in numbers]
+        nodes = map(self.cluster.demo.node, numbers)
+        return [self._url(node.address, node.amqps_port or node.amqp_port) for node in nodes]
 
     def urls(self, first: int = 1) -> list[str]:
         """What an application is given: the proxy, or all members."""
-        return [self._url(HOST, self.proxy.ports["amqp"])] if self.proxy else self.direct_urls(first)
+        return [self._url(HOST, self.proxy.ports[self._scheme])] if self.proxy else self.direct_urls(first)
 
     def only(self, number: int) -> AbstractContextManager[None]:
         """Within the block, `urls(number)` lead to this member."""
@@ -114,8 +126,7 @@ class Side:
         pids = list(self.cluster.broker_pids().values())
         if self.proxy is not None:
             pids += map(self.cluster.supervisor_pid, self.cluster.numbers)
-            with self.cluster.redis() as client:
-                pids += [client.info("server")["process_id"], self.proxy.pid]
+            pids += [self.cluster.demo.redis.process.pid, self.proxy.pid]
         return pids
 
     def everyday_clients(self, members: Mapping[str, int] = MEMBERS) -> AbstractContextManager[EverydayClients]:
@@ -125,8 +136,14 @@ class Side:
         clients = everyday_clients.running(urls, lambda name: self.only(members[name]), mqtt, has_celery=True)
         return clients
 
+    @property
+    def _scheme(self) -> str:
+        return "amqp" if self.cluster.demo.tls is TlsMode.OFF else "amqps"
+
     def _url(self, host: str, port: int) -> str:
-        return f"amqp://app1:{self.cluster.secret('application')}@{host}:{port}/app1"
+        url = f"{self._scheme}://app1:{self.cluster.secret('application')}@{host}:{port}/app1"
+        options = urlencode({"ssl_options": {"ca_certs": str(self.cluster.demo.tls_file("ca"))}})
+        return url if self._scheme == "amqp" else f"{url}?{options}"
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""One small function on rmqcluster, Celery and Procrastinate: the same brokers, PostgreSQL and number of slots."""
+"""One small function on rmqcluster, Celery and Procrastinate: the same brokers, PostgreSQL, TLS and slots."""
 
 import os
 import subprocess
@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from runpy import run_path
 from typing import Any
+from urllib.parse import urlencode, urlsplit
 
 import psycopg
 import redis
@@ -32,6 +33,7 @@ quorum = {{"x-queue-type": "quorum"}}
 app.conf.task_queues = [Queue({name!r}, Exchange({name!r}, "topic"), {name!r}, queue_arguments=quorum)]
 app.conf.task_default_queue = {name!r}
 app.conf.broker_transport_options = {{"confirm_publish": True}}
+app.conf.broker_use_ssl = {{"ca_certs": {ca!r}, "server_hostname": None}}
 app.conf.worker_enable_remote_control = False
 app.conf.task_acks_late = app.conf.task_reject_on_worker_lost = True
 
@@ -73,7 +75,11 @@ def rmqcluster(demo: DemoState, module: Path, name: str = "square") -> Iterator[
 def celery(demo: DemoState, *, results_in_redis: bool) -> Iterator[TaskQueue]:
     with ExitStack() as ends:
         if results_in_redis:
-            name, backend = "celery_redis", f"redis://:{secret(demo, 'redis')}@{HOST}:{demo.redis.port}/1"
+            options = urlencode({"ssl_cert_reqs": "required", "ssl_ca_certs": demo.tls_file("ca")})
+            name, backend = (
+                "celery_redis",
+                f"rediss://:{secret(demo, 'redis')}@{HOST}:{demo.redis_tls_port}/1?{options}",
+            )
             store = ends.enter_context(redis.Redis.from_url(backend))
             done: Callable[[Sequence[Any]], int] = partial(_count_keys, store)
         else:
@@ -81,8 +87,9 @@ def celery(demo: DemoState, *, results_in_redis: bool) -> Iterator[TaskQueue]:
             backend = url.replace("postgresql:", "db+postgresql+psycopg:")
             query = "select count(*) from celery_taskmeta where task_id = any(%s) and status = 'SUCCESS'"
             done = ends.enter_context(_counter(url, query))
-        broker = f"amqp://admin:{secret(demo, 'admin')}@{HOST}:{demo.nodes[0].amqp_port}/%2Ffog"
-        module = _module(demo, name, CELERY.format(name=name, broker=broker, backend=backend))
+        broker = f"amqps://admin:{secret(demo, 'admin')}@{HOST}:{demo.nodes[0].amqps_port}/%2Ffog"
+        head = CELERY.format(name=name, broker=broker, backend=backend, ca=str(demo.tls_file("ca")))
+        module = _module(demo, name, head)
         quiet = "--without-gossip", "--without-mingle", "--without-heartbeat"
         ends.enter_context(worker(demo, name, "celery", "-A", name, "worker", f"--concurrency={SLOTS}", *quiet))
         square = module["square"]
@@ -130,7 +137,7 @@ def secret(demo: DemoState, name: str) -> str:
 def database(demo: DemoState, name: str) -> str:
     with psycopg.connect(tasks.url(demo), autocommit=True) as connection:
         connection.execute(f"create database {name}")
-    return tasks.url(demo).removesuffix("postgres") + name
+    return urlsplit(tasks.url(demo))._replace(path=f"/{name}").geturl()
 
 
 def _module(demo: DemoState, name: str, head: str) -> dict[str, Any]:

@@ -36,7 +36,7 @@ Figures = dict[str, dict[str, list[float]]]  # what -> whose -> each measurement
 
 def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
-    with laid_out() as cluster:
+    with laid_out(has_tls=True) as cluster:
         cluster.form_supervised()
         demo, module = _with_function(cluster.demo, cluster.owner, say)
         figures: Figures = defaultdict(lambda: defaultdict(list))

@@ -115,7 +115,8 @@ async def _keep_connected(servers, counts, work, *arguments):
         link = None
         try:
             async with asyncio.timeout(LOGIN_SECONDS):
-                link = Link(*await asyncio.open_connection(server.host, server.port))
+                context = server.ssl_options and server.ssl_options.context
+                link = Link(*await asyncio.open_connection(server.host, server.port, ssl=context))
                 await link.log_in(server)
             await link.call(spec.Channel.Open())
             await work(link, counts, *arguments)

@@ -31,7 +31,8 @@ class RunningProxy:
         return {
             int(row["svname"][-1]): (row["status"].startswith(OPEN), int(row["scur"]))
             for row in rows
-            if row["pxname"] == "amqp" and row["svname"] not in ("FRONTEND", "BACKEND")
+            if row["pxname"] == ("amqp" if "amqp" in self.ports else "amqps")
+            and row["svname"] not in ("FRONTEND", "BACKEND")
         }
 
     def await_open(self, *numbers):

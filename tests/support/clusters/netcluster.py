@@ -9,7 +9,7 @@ from typing import Any
 import redis
 
 from rmqcluster.deploy.demo import layout, node
-from rmqcluster.deploy.demo.state import NodeState
+from rmqcluster.deploy.demo.state import LOOPBACK_ONLY, NodeState
 from tests.support.clusters.cluster import Cluster
 from tests.support.clusters.network import Network
 
@@ -58,10 +58,13 @@ class NetCluster(Cluster):
             self.demo = self.demo.with_node(Machine(**place, address=self.network.address(machine(one.number))))
             node.prepare(self.demo, one, self.owner)
             layout.write(self.demo.node_directory(one.number) / "conf.d" / "60-net.conf", CONFIGURATION, self.owner)
-        address = self.network.address(REDIS)
-        self.demo = replace(self.demo, settings={**self.demo.settings, "REDIS_HOST": address})
+        self.demo = replace(self.demo, settings={**self.demo.settings, "REDIS_HOST": self.network.address(REDIS)})
+        self.bind_redis()
+
+    def bind_redis(self) -> None:
+        """Let Redis listen on its machine's address too. Call it again after its file was written anew."""
         path = self.demo.directory / "redis" / "redis.conf"
-        path.write_text(path.read_text().replace("bind 127.0.0.1", f"bind 127.0.0.1 {address}"))
+        path.write_text(path.read_text().replace("bind 127.0.0.1", f"bind 127.0.0.1 {self.network.address(REDIS)}"))
 
     def address(self, number: int) -> str:
         return self.network.address(machine(number))
@@ -100,11 +103,12 @@ class NetCluster(Cluster):
             return super()._run(number, argv, **options)
 
     def _overrides(self, number: int) -> dict[str, str]:
+        tool_arguments = super().environment(number)["RABBITMQ_CTL_ERL_ARGS"]
         return {
             "ERL_EPMD_ADDRESS": self.address(number),
             "RABBITMQ_NODE_IP_ADDRESS": "0.0.0.0",
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "",
-            "RABBITMQ_CTL_ERL_ARGS": "",
+            "RABBITMQ_CTL_ERL_ARGS": tool_arguments.removeprefix(LOOPBACK_ONLY).strip(),
             "RMQCLUSTER_HTTP_BIND": "0.0.0.0",
         }
 
