@@ -13,6 +13,7 @@ from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.config.variables import HARMLESS, SERVER_ONLY
 from rmqcluster.broker.conf import distribution
 from rmqcluster.broker.conf import generated as conf
+from rmqcluster.broker.erlang import READ_BUFFER
 
 # Linux's numbers for the protocol level and the socket option.
 _TCP = 6
@@ -58,7 +59,7 @@ def broker_environment(
     environment = tool_environment(settings, inherited)
     environment |= {name: value for name, value in settings.variables if name in SERVER_ONLY}
     # The operator's flags come first, because Erlang uses the first of two values for the same parameter.
-    flags = environment.get("ERL_AFLAGS", ""), _peer_timeout(settings), _START_PG
+    flags = environment.get("ERL_AFLAGS", ""), _link_options(settings), _START_PG
     environment |= {
         **conf.variables(conf_directory, settings),
         "RABBITMQ_NODE_PORT": str(settings.amqp_port),
@@ -71,12 +72,13 @@ def broker_environment(
     return environment
 
 
-def _peer_timeout(settings: Settings) -> str:
-    """Return the Erlang flags that set TCP_USER_TIMEOUT on links between brokers. Linux takes 0 as no limit.
+def _link_options(settings: Settings) -> str:
+    """Return the Erlang flags that set the read buffer and TCP_USER_TIMEOUT on links between brokers.
 
-    The option closes the link to a peer whose host acknowledges nothing. A host that loses power closes no connection,
-    and RabbitMQ alone takes 6 to 16 s to notice that. The option does not find a frozen broker, whose kernel goes on
-    acknowledging until its buffers are full.
+    The timeout closes the link to a peer whose host acknowledges nothing, and Linux takes 0 as no limit. A host that
+    loses power closes no connection, and RabbitMQ alone takes 6 to 16 s to notice that. The timeout does not find a
+    frozen broker, whose kernel goes on acknowledging until its buffers are full.
     """
-    options = f"[{{raw,{_TCP},{_TCP_USER_TIMEOUT},<<{round(settings.peer_timeout_seconds * 1000)}:32/native>>}}]"
+    timeout = f"{{raw,{_TCP},{_TCP_USER_TIMEOUT},<<{round(settings.peer_timeout_seconds * 1000)}:32/native>>}}"
+    options = f"[{READ_BUFFER},{timeout}]"
     return f"-kernel inet_dist_listen_options {options} inet_dist_connect_options {options}"

@@ -17,6 +17,9 @@ COMPILED_QUEUES_MIN = 300  # from this many queues on, compiling pays for itself
 # only every 15 s. These options send four a second, which suits every broker. The wait for a silent broker is
 # ended by the caller's deadline instead.
 _TICKS = ("-kernel", "net_ticktime", "250", "net_tickintensity", "1000")
+# A socket option for links between Erlang nodes. Over TLS, Erlang would read them 1,460 bytes at a time, which halves
+# the rate of large messages.
+READ_BUFFER = "{buffer,65536}"
 # Options for a VM that does one short job beside a broker: few threads, small tables, and no busy waiting.
 SMALL_VM = (
     *("+S", "1", "+SDcpu", "1", "+SDio", "1", "+Q", "1024", "+P", "1024"),
@@ -33,7 +36,8 @@ def evaluator(host: str, flags: str, fun: str = "") -> list[str]:
     """
     name = ["-name", f"undefined@{host}"] if "." in host else ["-sname", "undefined"]
     program = f"{called(fun or _EVALUATE)}."
-    return ["erl", *SMALL_VM, "-noshell", "-boot", "start_clean", *name, *_TICKS, *flags.split(), "-eval", program]
+    links = [*_TICKS, *flags.split(), "-kernel", "inet_dist_connect_options", f"[{READ_BUFFER}]"]
+    return ["erl", *SMALL_VM, "-noshell", "-boot", "start_clean", *name, *links, "-eval", program]
 
 
 def direct_call(node: str, expression: str) -> tuple[list[str], bytes]:

@@ -46,3 +46,21 @@ def test_the_peer_timeout_reaches_the_sockets(tmp_path, given, milliseconds):
 def test_the_tick_time_covers_the_grace_period(grace_seconds, operators, ours):
     given = written_in(Path("rabbitmq.conf"), f"net_ticktime = {operators}\n".encode() if operators else b"")
     assert failure_detector.tick_time(grace_seconds, given) == (f"net_ticktime = {ours}\n" if ours else "")
+
+
+READ_BUFFERS = """
+{ok, Listening} = application:get_env(kernel, inet_dist_listen_options),
+{ok, Connecting} = application:get_env(kernel, inet_dist_connect_options),
+{ok, Listener} = gen_tcp:listen(0, [{ip, loopback} | Listening]),
+{ok, Outgoing} = gen_tcp:connect({127,0,0,1}, element(2, inet:port(Listener)), Connecting),
+{ok, Incoming} = gen_tcp:accept(Listener),
+io:write([Bytes || Socket <- [Outgoing, Incoming], {ok, [{buffer, Bytes}]} <- [inet:getopts(Socket, [buffer])]]),
+halt()."""
+
+
+@pytest.mark.erlang
+def test_both_ends_of_a_link_read_in_large_pieces(tmp_path):
+    environment = broker_environment(load({}, None, role="client"), os.environ, tmp_path, None)
+    found = subprocess.check_output(["erl", "-noshell", "-eval", READ_BUFFERS], env=environment, text=True, timeout=60)
+
+    assert found == "[65536,65536]"
