@@ -24,6 +24,7 @@ INSPECT_SECONDS_MIN = 2.0
 INSPECT_SECONDS_MAX = 30.0
 SUSPECT_SECONDS = 6.0  # the interval while a replica does not respond
 COPYING_SECONDS = 4.0  # the interval while a replica is being copied, whose end the next copy waits for
+ENDING_BYTES = 512 * 2**20  # A copy with less than this left may end within that interval, so it gets the shortest.
 REBALANCE_AGAIN_SECONDS = (60.0, 600.0)  # the shortest and the longest pause between two rebalances
 GRACE_PERIODS_AFTER_STALL = 4  # how long after a member's stall no leaders are moved
 ACCEPTED_SECONDS = 3600.0  # how long accepted damage counts as the reason why a member's replicas crash
@@ -98,7 +99,7 @@ def inspect_again_seconds(o: Observation) -> float:
     It is short right after the members have changed, and then grows. It stays short while a fault is suspected.
     """
     if _is_copying(o):
-        return COPYING_SECONDS
+        return INSPECT_SECONDS_MIN if _is_a_copy_ending(o) else COPYING_SECONDS
     if _may_be_stuck(o):
         return SUSPECT_SECONDS
     longest = SUSPECT_SECONDS if _suspects_a_part(o) else INSPECT_SECONDS_MAX
@@ -110,6 +111,11 @@ def _is_copying(o: Observation) -> bool:
     if o.queues is None:
         return False
     return bool(o.queues.receiving) or any(progress.arriving_bytes for progress in o.queues.copies.values())
+
+
+def _is_a_copy_ending(o: Observation) -> bool:
+    copies = o.queues.copies.values() if o.queues is not None else ()
+    return any(0 < progress.arriving_bytes < ENDING_BYTES for progress in copies)
 
 
 def _suspects_a_part(o: Observation) -> bool:

@@ -1,9 +1,10 @@
-"""Which members announce the progress of copies."""
+"""Which members announce the progress of copies, and how often the lease holder looks at them."""
 
 from unittest.mock import Mock
 
 import pytest
 
+from rmqcluster.cluster.core import upkeep
 from rmqcluster.cluster.core.model import Policy
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.facts import CopyProgress, QueueReport
@@ -19,3 +20,9 @@ def test_copies_are_announced_only_with_the_lease_or_during_a_retirement(role):
     bystander = holder().but(queues=QueueReport(copies={B: CopyProgress(1, 4)}), lease_since=None)
     assert [work.ratio for work in agent._follow_copies(bystander.but(**role))] == [0.25]
     assert agent._follow_copies(bystander) == ()
+
+
+@pytest.mark.parametrize(("arriving_mib", "seconds"), [(2048, 4.0), (200, 2.0)])
+def test_a_copy_is_followed_more_closely_near_its_end(arriving_mib, seconds):
+    report = QueueReport(copies={B: CopyProgress(0, 2**32, arriving_bytes=arriving_mib * 2**20)})
+    assert upkeep.inspect_again_seconds(holder().but(queues=report)) == seconds
