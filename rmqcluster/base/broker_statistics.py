@@ -9,9 +9,9 @@ very few statistics, and the same request without any.
 import time
 from collections.abc import Callable
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from threading import Thread
 from typing import TypeVar
 
+from rmqcluster.base.parallel import begin
 from rmqcluster.errors import BrokerUnavailable
 
 Answer = TypeVar("Answer")
@@ -35,7 +35,7 @@ def read_despite_statistics(ask: Callable[[str], Answer], path: str) -> tuple[An
 
     `ask` is called on several threads at once, and such a call may outlast this one. So it needs a timeout of its own.
     """
-    request = _begin(ask, path)
+    request = begin(ask, path)
     if _succeeds(request, ask, PATIENCE_SECONDS):
         return request.result(), True
     began_at = time.monotonic()
@@ -46,7 +46,7 @@ def read_despite_statistics(ask: Callable[[str], Answer], path: str) -> tuple[An
     else:
         plain_seconds = time.monotonic() - began_at
         if _has_failed(request):
-            request = _begin(ask, path)
+            request = begin(ask, path)
         if not _succeeds(request, ask, PATIENCE_SECONDS + SLOWNESS_FACTOR * plain_seconds):
             return plain_answer, False
     return request.result(), True
@@ -55,24 +55,10 @@ def read_despite_statistics(ask: Callable[[str], Answer], path: str) -> tuple[An
 def _succeeds(request: Future[Answer], ask: Callable[[str], Answer], patience_seconds: float) -> bool:
     """Wait for a request, but give up if not even FEW_STATISTICS come within `patience_seconds`."""
     if not wait([request], LATE_SECONDS).done and (
-        wait([request, _begin(ask, FEW_STATISTICS)], patience_seconds, FIRST_COMPLETED).done
+        wait([request, begin(ask, FEW_STATISTICS)], patience_seconds, FIRST_COMPLETED).done
     ):
         wait([request])
     return request.done() and not _has_failed(request)
-
-
-def _begin(ask: Callable[[str], Answer], path: str) -> Future[Answer]:
-    """Make a request on a thread of its own, for which the process does not wait when it exits."""
-    request: Future[Answer] = Future()
-
-    def run() -> None:
-        try:
-            request.set_result(ask(path))
-        except Exception as error:
-            request.set_exception(error)
-
-    Thread(target=run, name="statistics", daemon=True).start()
-    return request
 
 
 def _has_failed(request: Future[Answer]) -> bool:

@@ -1,6 +1,6 @@
 """What a rollout has `survey` do from inside the cluster's network: test a member, count, and reload certificates."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from rmqcluster.base.config import parse
@@ -10,7 +10,7 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
 from rmqcluster.broker.admin.amqp_login import LoginAccount, LoginAddress, log_in
 from rmqcluster.broker.conf.endpoints import amqps_context
-from rmqcluster.broker.erlang import function, json_call
+from rmqcluster.broker.erlang import as_json, asking, called, function, json_answer, json_call
 from rmqcluster.cluster.core.logins import AMQPS, LoginCheck, LoginOutcome
 from rmqcluster.deploy.rollout.model import MessageCheck, MessageOutcome
 from rmqcluster.errors import CommandFailed, WrongArgument
@@ -19,7 +19,7 @@ from rmqcluster.operate.session import Session
 
 DETAIL_CHARACTERS_MAX = 300
 COUNT_SECONDS = 60.0
-_COUNT = json_call(function("node/transient_messages"))
+_COUNT = asking(function("node/transient_messages"), COUNT_SECONDS - 5)  # so that a silent node spoils no other's count
 RELOAD_SECONDS = 20.0
 _RELOAD = json_call(function("node/reload_certificates"))
 
@@ -84,9 +84,13 @@ def _accounts(settings: Settings) -> list[Account]:
     return [account for account in settings.known_accounts if account.rights in may_declare][:2]
 
 
-def transient_messages(session: Session, node: str) -> Any:
-    """Return the vhost, name and count of each of this node's queues with transient messages. Raises CommandFailed."""
-    return evaluator(session, members_cookie(session), repeatable=True)(node, _COUNT, COUNT_SECONDS)
+def transient_messages(session: Session, nodes: Sequence[str]) -> Any:
+    """Return the vhost, name and count of each queue with transient messages, by each node that has answered.
+
+    The last node asks the others, which saves an Erlang VM for each. Raises CommandFailed if it cannot be reached.
+    """
+    expression = json_answer(called(_COUNT, as_json(list(nodes))))
+    return evaluator(session, members_cookie(session), repeatable=True)(nodes[-1], expression, COUNT_SECONDS)
 
 
 def reload_certificates(session: Session, nodes: Iterable[str]) -> list[str]:

@@ -10,12 +10,14 @@ import tarfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from rmqcluster import __version__
+from rmqcluster.base.parallel import in_parallel
 from rmqcluster.base.process import programs
 from rmqcluster.cli.session import Session, command_options
 from rmqcluster.cli.terminal import echo_json, ended_in_order, warn
@@ -34,6 +36,7 @@ PARTS: Mapping[str, tuple[str, ...]] = {
     "doctor.txt": ("doctor",),
 }
 PART_SECONDS = 60.0
+PARTS_AT_ONCE = 3  # Each is a process, which may take its memory from a member's container.
 
 
 def _bundle_of_stack(target: "StackTarget", file: str | None, as_json: bool) -> int:
@@ -56,8 +59,8 @@ def bundle(session: Session, file: str | None, as_json: bool) -> int:
 def _parts(session: Session) -> Iterator[tuple[str, str]]:
     """Yield the parts for the demo or for plain hosts, which is also what a stack's member collects."""
     yield "settings.txt", _settings(session)
-    for part, arguments in PARTS.items():
-        yield part, _command_output(arguments, session.demo)
+    outputs = in_parallel(partial(_command_output, is_demo=session.demo), PARTS.values(), PARTS_AT_ONCE)
+    yield from zip(PARTS, outputs, strict=True)
 
 
 def _parts_of_stack(target: "StackTarget") -> Iterator[tuple[str, str]]:

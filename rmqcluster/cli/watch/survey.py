@@ -47,7 +47,7 @@ NOTE_SECONDS = 60.0
     hidden=True,
     help="Only have this node read its PEM files again. `up` passes it.",
 )
-@click.option("--transient", hidden=True, help="Only count this node's transient messages. `up` passes it.")
+@click.option("--transient", multiple=True, hidden=True, help="Only count a node's transient messages. `up` passes it.")
 @command_options()
 def survey(
     session: Session,
@@ -58,7 +58,7 @@ def survey(
     login: tuple[str, str] | None,
     message: tuple[str, str] | None,
     reloading: Sequence[str] = (),
-    transient: str | None = None,
+    transient: Sequence[str] = (),
     **_: object,
 ) -> None:
     """Print the members' state as JSON, for a rollout."""
@@ -84,16 +84,18 @@ def surveyed(
     login: tuple[str, str] | None = None,
     message: tuple[str, str] | None = None,
     reloading: Sequence[str] = (),
-    transient: str | None = None,
+    transient: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Write or remove the note about a change in Redis, if asked to, and return the members' state for JSON.
 
     With `login`, which is a listener and an address, only try to log in there, and return the result of that.
     With `message`, send a test message there instead. With `reloading`, only have those nodes read their PEM files.
-    With `transient`, only count that node's transient messages.
+    With `transient`, only count those nodes' transient messages.
     """
     if transient:
-        return {"transient": transient_messages(session, transient)}
+        counts = transient_messages(session, transient)
+        # Rolling update from 0.18.2: its commands read "transient", and its members answer only for the last node.
+        return {"transient_by_node": counts, "transient": counts.get(transient[-1])}
     if reloading:
         return {"unanswered": reload_certificates(session, reloading)}
     if login:

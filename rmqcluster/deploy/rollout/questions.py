@@ -134,14 +134,17 @@ class Observer:
 
     def transient_losses(self, seats: Iterable[Seat]) -> list[TransientLoss]:
         """Count the transient messages that these members would lose by stopping now."""
-        losses = []
-        for seat in seats:
+        names = {seat.node: seat.name for seat in seats}
+        counts: dict[str, Any] = {}
+        # The last of the nodes asks the others. Each that it gets no count from has a turn of its own.
+        while nodes := [node for node in names if node not in counts]:
+            options = [f"--transient={node}" for node in nodes]
             try:
-                answer = document(self._platform.invoke(("survey", f"--transient={seat.node}"), ANSWER_SECONDS))
+                answer = document(self._platform.invoke(("survey", *options), ANSWER_SECONDS))
             except RmqclusterError:
                 answer = {}
-            losses += transient.losses_of(seat.name, answer.get("transient"))
-        return losses
+            counts |= {nodes[-1]: answer.get("transient"), **answer.get("transient_by_node", {})}
+        return [loss for node, name in names.items() for loss in transient.losses_of(name, counts[node])]
 
     def stop_losses(self) -> list[str]:
         """Return a line for each queue that would lose transient messages if all members stopped now."""

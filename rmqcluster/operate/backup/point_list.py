@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from rmqcluster.base.moments import in_both_zones
+from rmqcluster.base.parallel import in_parallel
 from rmqcluster.cluster.core.points import GapKind
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate.backup.batches import SavedQueue
 from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.message_choice import QueueChoice
-from rmqcluster.operate.backup.points.object_reader import in_parallel
 from rmqcluster.operate.backup.points.repository import PointListing, Repository
 from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.backup.points.summary import PointSummary

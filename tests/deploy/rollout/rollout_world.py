@@ -63,6 +63,8 @@ class World:
         self.pending, self.is_spread = set(pending), True
         self.classic = {}  # queue -> member
         self.transient = {}  # member -> its answer to `survey --transient`, or None if it gives none
+        self.counts_for_others = True  # unlike 0.18.2
+        self.counted_by = []
         self.stored, self.note = "", ""
         self.as_deployed = False
         self.random, self.now = random.Random(seed), 0.0
@@ -214,11 +216,20 @@ class World:
 
     # The commands inside
 
+    def _count_transient(self, nodes):
+        self.counted_by.append(nodes[-1].partition("@")[2])
+        counts = {node: self.transient.get(node.partition("@")[2], []) for node in nodes}
+        if counts[nodes[-1]] is None:
+            return Completed(69)
+        answer = {"transient": counts[nodes[-1]]}
+        if self.counts_for_others:
+            answer["transient_by_node"] = {node: queues for node, queues in counts.items() if queues is not None}
+        return Completed(0, json.dumps(answer).encode())
+
     def invoke(self, arguments, seconds):
         command, names = arguments[0], [one.partition("@")[2] for one in arguments if one.startswith("rabbit@")]
         if arguments[-1].startswith("--transient="):
-            queues = self.transient.get(arguments[-1].partition("@")[2], [])
-            return Completed(69) if queues is None else Completed(0, json.dumps({"transient": queues}).encode())
+            return self._count_transient([argument.partition("=")[2] for argument in arguments[1:]])
         if command == "survey":
             self.note = "" if "--end-note" in arguments else arguments[2] if "--note" in arguments else self.note
             return Completed(0, json.dumps(self._survey(), default=_fields).encode())

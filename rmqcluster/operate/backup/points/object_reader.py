@@ -1,12 +1,9 @@
 """Fetches a repository's objects and documents, and checks each against the reference to it."""
 
 import hashlib
-import threading
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from concurrent.futures import Future
-from typing import TypeVar
+from collections.abc import Iterable, Mapping
 
+from rmqcluster.base.parallel import in_parallel
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.errors import CommandFailed
@@ -14,10 +11,6 @@ from rmqcluster.operate.backup.points import deltas
 from rmqcluster.operate.backup.points.manifests import Document
 from rmqcluster.operate.backup.points.objects import LABEL, Damaged, Stored, unsealed
 from rmqcluster.operate.backup.points.storage import ReadableStorage, StorageFailed
-
-T = TypeVar("T")
-R = TypeVar("R")
-PARALLEL_REQUESTS = 8
 
 
 class ObjectReader:
@@ -76,25 +69,3 @@ class ObjectReader:
         if hashlib.sha256(text.encode()).hexdigest() != document.sha256:
             raise CommandFailed(f"a point in {self.storage} was written wrongly: a checksum differs. Choose another")
         return text
-
-
-def in_parallel(work: Callable[[T], R], items: Iterable[T], ahead: int = PARALLEL_REQUESTS) -> Iterator[R]:
-    """Yield the results in order, with at most `ahead` calls under way. The first error ends it.
-
-    An executor's threads would keep an interrupted command from exiting until a hanging request has timed out.
-    """
-    pending: deque[Future[R]] = deque()
-    for item in items:
-        if len(pending) >= ahead:
-            yield pending.popleft().result()
-        pending.append(Future())
-        threading.Thread(target=_fulfil, args=(pending[-1], work, item), name="points", daemon=True).start()
-    while pending:
-        yield pending.popleft().result()
-
-
-def _fulfil(future: Future[R], work: Callable[[T], R], item: T) -> None:
-    try:
-        future.set_result(work(item))
-    except Exception as error:
-        future.set_exception(error)

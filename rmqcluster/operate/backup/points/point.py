@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, TypeVar
 
+from rmqcluster.base.parallel import PARALLEL_CALLS
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.points import Gap
@@ -19,7 +20,7 @@ from rmqcluster.operate.backup.contents import Inventory, parse_contents
 from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.points import manifests
 from rmqcluster.operate.backup.points.manifests import PointManifest
-from rmqcluster.operate.backup.points.object_reader import PARALLEL_REQUESTS, ObjectReader
+from rmqcluster.operate.backup.points.object_reader import ObjectReader
 from rmqcluster.operate.backup.points.objects import Stored
 from rmqcluster.operate.backup.points.packs import PACK_BYTES, Pack, by_pack, pack_of, unpacked
 from rmqcluster.operate.backup.points.tasks import HeldTasks
@@ -167,7 +168,7 @@ class BlobReader:
     def _upcoming(self, first: Pack) -> Iterator[Stored]:
         position = self._positions[first]
         size_bytes = 0
-        for pack in self._packs[position : position + 4 * PARALLEL_REQUESTS]:
+        for pack in self._packs[position : position + 4 * PARALLEL_CALLS]:
             if size_bytes < READ_AHEAD_BYTES:
                 yield pack.stored
             size_bytes += pack.stored.size

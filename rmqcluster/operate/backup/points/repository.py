@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from rmqcluster.base.parallel import in_parallel
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKey, Undecryptable
 from rmqcluster.errors import CommandFailed
@@ -10,7 +11,7 @@ from rmqcluster.operate.backup.batches import SavedQueue, parse_index
 from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.points import manifests, objects
 from rmqcluster.operate.backup.points.manifests import PointManifest
-from rmqcluster.operate.backup.points.object_reader import ObjectReader, in_parallel
+from rmqcluster.operate.backup.points.object_reader import ObjectReader
 from rmqcluster.operate.backup.points.objects import Damaged, ForeignRepository, NewerPointFormat
 from rmqcluster.operate.backup.points.point import INDEX, Point
 from rmqcluster.operate.backup.points.storage import ReadableStorage

@@ -11,10 +11,10 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from datetime import datetime
 
+from rmqcluster.base.parallel import in_parallel
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.operate.backup.points import expiry, manifests, objects
 from rmqcluster.operate.backup.points.manifests import PointManifest
-from rmqcluster.operate.backup.points.object_reader import in_parallel
 from rmqcluster.operate.backup.points.objects import NewerPointFormat, number_of, point_name
 from rmqcluster.operate.backup.points.point import PACK_LIST
 from rmqcluster.operate.backup.points.repository import PointListing, Repository

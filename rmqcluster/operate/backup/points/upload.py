@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
+from rmqcluster.base.parallel import in_parallel
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.points import manifests, objects
 from rmqcluster.operate.backup.points.bound import Bound
 from rmqcluster.operate.backup.points.manifests import PointManifest
-from rmqcluster.operate.backup.points.object_reader import in_parallel
 from rmqcluster.operate.backup.points.objects import Damaged, Stored
 from rmqcluster.operate.backup.points.repository import Repository
 from rmqcluster.operate.backup.points.storage import Storage, StorageFailed, StorageFull
