@@ -10,6 +10,7 @@ from bench import (
     browsers,
     bus,
     client,
+    commands,
     conversion,
     coroutines,
     deep,
@@ -97,6 +98,7 @@ GROUPS = {
     "tasks": Group(PYTHON, "Tasks", tasks.measure, 3, "rounds"),
     "coroutines": Group(PYTHON, "Async tasks", coroutines.measure, 2, "rounds"),
     "django": Group(PYTHON, "Django jobs", django_jobs.measure, 3, "rounds"),
+    "commands": Group(COST, "Commands, routes and calls", commands.measure, 3, "rounds"),
     "browsers": Group(COST, "Open status pages", browsers.measure, 3, "rounds"),
     "scan": Group(COST, "The monitor's scan", scan.measure, 100, "scans of each size"),
 }

@@ -6,14 +6,17 @@ import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from bench.hostloss import OURS
 from bench.sides import BrokersAlone, Side
-from rmqcluster.broker.erlang import as_json, direct_call, function_in, json_call
+from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.broker.erlang import as_json, evaluator, function_in, json_call
+from rmqcluster.deploy.demo import setups, tls
 from tests.support.clusters.netcluster import NetCluster, machine
 
 LIMIT_BYTES = 2 * 2**30  # that of a default stack
@@ -44,7 +47,15 @@ def backlogs(share: float) -> list[Backlog]:
 
 
 class LimitedCluster(NetCluster):  # type: ignore[misc]
-    """Starts each member in a memory cgroup of its own, below that of this process."""
+    """Has TLS for clients and among its members, and starts each in a memory cgroup below that of this process."""
+
+    def form(self) -> None:
+        addresses = (*map(self.address, self.numbers), self.demo.settings["REDIS_HOST"])
+        leaves = tuple(replace(leaf, hosts=(*leaf.hosts, *addresses)) for leaf in tls.LEAVES)
+        with patch.object(tls, "LEAVES", leaves):
+            self.demo = tls.from_the_start(setups.pinned(self.demo, self.owner), TlsMode.ONLY, self.owner)
+        self.bind_redis()
+        super().form()
 
     def start(self, *numbers: int, **options: Any) -> None:
         parent = _own_cgroup()
@@ -82,10 +93,11 @@ class LimitedCluster(NetCluster):  # type: ignore[misc]
 
     def evaluate(self, number: int, expression: str) -> object:
         """Return the answer to an expression of `json_call`, or None if the broker gave none."""
-        argv, code = direct_call(self.name(number), expression)
+        environment = self.environment(number)
+        argv = evaluator(self.address(number), environment["RABBITMQ_CTL_ERL_ARGS"])
         with self.network.inside(machine(number)):
             call = subprocess.run(
-                argv, input=code, env=self.environment(number), capture_output=True, timeout=CALL_SECONDS, check=False
+                argv, input=expression.encode(), env=environment, capture_output=True, timeout=CALL_SECONDS, check=False
             )
         return json.loads(base64.b64decode(call.stdout.split(b'"')[1])) if call.stdout.startswith(b'<<"') else None
 

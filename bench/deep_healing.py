@@ -128,7 +128,7 @@ def _watched(cluster: LimitedCluster, healing: Healing) -> Iterator[None]:
     confirmed_at = dict.fromkeys(SURVIVORS, time.monotonic())
 
     def publish(number: int) -> None:
-        url = f"{Side(cluster, None).direct_urls(number)[0]}?blocked_connection_timeout={BLOCKED_SECONDS}"
+        url = f"{Side(cluster, None).direct_urls(number)[0]}&blocked_connection_timeout={BLOCKED_SECONDS}"
         while not has_ended.wait(BETWEEN_SECONDS):
             with suppress(pika.exceptions.AMQPError), pika.BlockingConnection(pika.URLParameters(url)) as connection:
                 channel = connection.channel()

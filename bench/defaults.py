@@ -5,7 +5,6 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
-from unittest.mock import patch
 
 from bench.deep_cluster import LimitedBrokersAlone, LimitedCluster
 from bench.hostloss import OURS
@@ -13,8 +12,6 @@ from bench.rivals import Say, until
 from bench.saturation import Flood, rates_in_turn
 from bench.sides import Side
 from bench.table import Row, middle
-from rmqcluster.base.config.settings import TlsMode
-from rmqcluster.deploy.demo import setups, tls
 from tests.support import crowd
 from tests.support.proxy_rig import proxy_of
 
@@ -65,15 +62,10 @@ def rush_seconds(side: Side) -> float:
 
 @contextmanager
 def formed(*, is_ours: bool) -> Iterator[Side]:
-    """Yield three members with the memory of a default stack, and with TLS for clients and among themselves."""
+    """Yield three members with the memory and the TLS of a default stack."""
     _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
     with closing((LimitedCluster if is_ours else LimitedBrokersAlone)(3, OURS)) as cluster:
-        addresses = (*map(cluster.address, cluster.numbers), cluster.demo.settings["REDIS_HOST"])
-        leaves = tuple(replace(leaf, hosts=(*leaf.hosts, *addresses)) for leaf in tls.LEAVES)
-        with patch.object(tls, "LEAVES", leaves):
-            cluster.demo = tls.from_the_start(setups.pinned(cluster.demo, cluster.owner), TlsMode.ONLY, cluster.owner)
-        cluster.bind_redis()
         cluster.form()
         with proxy_of(cluster) if is_ours else nullcontext() as proxy:
             yield Side(cluster, proxy)

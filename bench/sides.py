@@ -5,7 +5,6 @@ import resource
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass
-from urllib.parse import urlencode
 
 import pika
 
@@ -17,7 +16,7 @@ from rmqcluster.broker.conf import distribution
 from rmqcluster.broker.version import as_numbers, find_scripts
 from rmqcluster.deploy.demo import layout, services, setups
 from rmqcluster.deploy.demo.state import HOST, MARKER
-from tests.support import everyday_clients
+from tests.support import crowd, everyday_clients
 from tests.support.clusters.netcluster import NetCluster, machine
 from tests.support.everyday_clients import BESIDE, STRUCK, EverydayClients
 from tests.support.proxy_rig import RunningProxy, proxy_of
@@ -142,8 +141,7 @@ class Side:
 
     def _url(self, host: str, port: int) -> str:
         url = f"{self._scheme}://app1:{self.cluster.secret('application')}@{host}:{port}/app1"
-        options = urlencode({"ssl_options": {"ca_certs": str(self.cluster.demo.tls_file("ca"))}})
-        return url if self._scheme == "amqp" else f"{url}?{options}"
+        return url if self._scheme == "amqp" else f"{url}?{crowd.tls_query(self.cluster.demo.tls_file('ca'))}"
 
 
 @contextmanager

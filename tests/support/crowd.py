@@ -17,6 +17,7 @@ from collections import Counter
 from contextlib import contextmanager
 from itertools import cycle
 from pathlib import Path
+from urllib.parse import urlencode
 
 import pika
 from pika import frame, spec
@@ -45,6 +46,11 @@ class Crowd:
     def is_served(self, count, seconds):
         """Wait at most so long until so many clients are served at the same time."""
         return not Retry(seconds, REPORT_SECONDS / 2).until_gone(lambda: self.counts["served"] < count)
+
+
+def tls_query(ca):
+    """The query of an `amqps` URL with which pika trusts this file."""
+    return urlencode({"ssl_options": {"ca_certs": str(ca)}})
 
 
 @contextmanager
