@@ -53,7 +53,9 @@ def measure(rounds: int, say: Say) -> list[Row]:
 def seconds_of_each(demo: TypedDemo, rounds: int, say: Say) -> dict[str, float]:
     """Return the median time of each command, route and call."""
     with _library_calls(demo) as library_calls:
-        calls = {f"`{line.partition(' {')[0]}`": partial(_type, demo, line) for line in COMMANDS}
+        calls: dict[str, Callable[[], object]] = {
+            f"`{line.partition(' {')[0]}`": partial(_type, demo, line) for line in COMMANDS
+        }
         calls |= {f"`GET {path}`": partial(_get, demo, path) for path in ROUTES}
         medians = {}
         for name, call in {**calls, **library_calls}.items():

@@ -17,6 +17,7 @@ from bench.sides import BrokersAlone, Side
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.broker.erlang import as_json, evaluator, function_in, json_call
 from rmqcluster.deploy.demo import setups, tls
+from rmqcluster.deploy.demo.state import DemoState
 from tests.support.clusters.netcluster import NetCluster, machine
 
 LIMIT_BYTES = 2 * 2**30  # that of a default stack
@@ -48,6 +49,8 @@ def backlogs(share: float) -> list[Backlog]:
 
 class LimitedCluster(NetCluster):  # type: ignore[misc]
     """Has TLS for clients and among its members, and starts each in a memory cgroup below that of this process."""
+
+    demo: DemoState
 
     def form(self) -> None:
         addresses = (*map(self.address, self.numbers), self.demo.settings["REDIS_HOST"])
