@@ -64,9 +64,10 @@ class StatusChecker:
         return SILENT_SECONDS + answer_seconds + policy.ttl_seconds + believed_seconds(policy)
 
     def _down_for_certain(self, node: str) -> float:
-        """Since when it has not served. Its broker may have been ready for a moment between two looks."""
+        """Since when it has not served. Its broker may have been ready, or awake, for a moment between two looks."""
         process = self._world.processes.get(node)
-        return max(self._down_since[node], process.broker.ready_at if process is not None else 0.0)
+        moments = (process.broker.ready_at, process.broker.returned_at) if process is not None else ()
+        return max((self._down_since[node], *moments))
 
     def _down(self) -> set[str]:
         return set(self._world.names) - {broker.name for broker in self._world.brokers() if broker.serves}
