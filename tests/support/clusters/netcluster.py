@@ -62,7 +62,7 @@ class NetCluster(Cluster):
         self.bind_redis()
 
     def bind_redis(self) -> None:
-        """Let Redis listen on its machine's address too. Call it again after its file was written anew."""
+        """Let Redis listen on its host's address too. Call it again after its file was written anew."""
         path = self.demo.directory / "redis" / "redis.conf"
         path.write_text(path.read_text().replace("bind 127.0.0.1", f"bind 127.0.0.1 {self.network.address(REDIS)}"))
 

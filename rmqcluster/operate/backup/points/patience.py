@@ -1,9 +1,10 @@
 """Ends the wait for a call that may block for ever, such as one on a dead network file system."""
 
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future, wait
+from concurrent.futures import wait
 from typing import TypeVar
+
+from rmqcluster.base.parallel import begin
 
 T = TypeVar("T")
 PATIENCE_SECONDS = 30.0
@@ -40,15 +41,7 @@ class Patience:
         if len(self._stuck) >= STUCK_MAX:
             raise CallStalled("it still has not answered earlier requests")
         progress = CallProgress()
-        future: Future[T] = Future()
-
-        def fulfil() -> None:
-            try:
-                future.set_result(work(progress))
-            except Exception as error:
-                future.set_exception(error)
-
-        threading.Thread(target=fulfil, name="storage", daemon=True).start()
+        future = begin(work, progress)
         try:
             steps = -1
             while steps != progress.steps:
