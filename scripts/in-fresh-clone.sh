@@ -21,8 +21,12 @@ is_shallow=$(git -C "$root" rev-parse --is-shallow-repository)
 work=$(mktemp -d /var/tmp/ci.XXXX) # short, because the engines' sockets are below it
 trap 'rm -rf --one-file-system "$work"' EXIT
 chmod 755 "$work"
-if [[ $conda != */micromamba ]]; then # the one of the three that the tests are developed with
-  "$conda" create --quiet --yes --prefix "$work/tools" --override-channels --channel conda-forge micromamba=2.9
+missing=()
+[[ $conda == */micromamba ]] || missing+=(micromamba=2.9) # the one of the three that the tests are developed with
+python=$(<"$root/.python-version")
+command -v "python$python" >/dev/null || missing+=("python=$python")
+if ((${#missing[@]})); then
+  "$conda" create --quiet --yes --prefix "$work/tools" --override-channels --channel conda-forge "${missing[@]}"
   PATH=$PATH:$work/tools/bin
 fi
 git -c advice.detachedHead=false clone --quiet --no-hardlinks "$root" "$work/clone"

@@ -60,11 +60,13 @@ can_install() { ((EUID == 0)) && command -v apt-get >/dev/null; }
 is_python() { "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
 makes_venv() { "$1" -c 'import ensurepip, venv' 2>/dev/null; }
 
-# The system's interpreter comes first: it is the one that the packages bring, wherever this is typed.
+# The release that .python-version names comes first. Without it, a host's own will do.
+# The path is the real one: a version manager's link may lie in root's home, which the brokers' user cannot enter.
 find_python() {
   local python
-  for python in /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11; do
-    command -v "$python" >/dev/null && is_python "$python" && "$@" "$python" && return 0
+  for python in "python$(<.python-version)" python3.14 /usr/bin/python3 python3 python3.13 python3.12 python3.11; do
+    command -v "$python" >/dev/null && is_python "$python" || continue
+    "$@" "$("$python" -c 'import os, sys; print(os.path.realpath(sys.executable))')" && return 0
   done
   return 1
 }

@@ -4,7 +4,6 @@ It submits Django's tasks to rmqcluster's task database. There, each task functi
 name and its options, such as retries and limits.
 """
 
-import inspect
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
@@ -17,6 +16,7 @@ from rmqcluster.django import calls, records, sqlite
 from rmqcluster.django.database import client_of
 from rmqcluster.django.framework import backends, base, exceptions, project_time, signals, update
 from rmqcluster.tasks import transactions
+from rmqcluster.tasks.protocol.annotations import signature_of
 from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, TaskOptions
 
 # Options of our `@task` that describe a single task, and so cannot be set for a whole backend.
@@ -83,7 +83,7 @@ class TaskBackend(backends.BaseTaskBackend):  # type: ignore[misc]
         self._check_same_options(task)
         result = calls.new_result(task, args, kwargs)
         try:
-            inspect.signature(task.func, follow_wrapped=False).bind(*[None] * task.takes_context, *args, **kwargs)
+            signature_of(task.func, follow_wrapped=False).bind(*[None] * task.takes_context, *args, **kwargs)
         except TypeError as error:
             raise TypeError(f"{task.name}(): {error}") from None
         update(result, enqueued_at=project_time(datetime.now(UTC)))

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.outcomes import SCRIPTS, importable_name
+from rmqcluster.tasks.protocol.annotations import signature_of
 from rmqcluster.tasks.protocol.functions import ForeignTask, TaskFunction, WithOptions, payload_of
 from rmqcluster.tasks.storage.submission import ANY_FUNCTION, Submission
 from rmqcluster.tasks.transactions import open_transactions
@@ -199,7 +200,7 @@ def _check_unambiguous(options: Mapping[str, Any], callee: _Callee, positional: 
 
 def _parameters(function: TaskFunction[..., Any]) -> tuple[list[str], bool]:
     """Return the names of the function's parameters, and whether it also takes `**kwargs`."""
-    parameters = inspect.signature(function.function).parameters.values()
+    parameters = signature_of(function.function).parameters.values()
     names = [parameter.name for parameter in parameters if parameter.kind is not parameter.VAR_KEYWORD]
     return names, len(names) < len(parameters)
 

@@ -4,7 +4,6 @@ The methods that run tasks are generators, so that the plain double and the asyn
 task's function with its arguments bound. The double calls it, and sends back its value or throws in its exception.
 """
 
-import inspect
 import traceback
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -20,6 +19,7 @@ from rmqcluster.tasks.errors import StillRunning, TaskFailed
 from rmqcluster.tasks.model import State
 from rmqcluster.tasks.outcomes import TaskOutcome
 from rmqcluster.tasks.protocol import control, values
+from rmqcluster.tasks.protocol.annotations import signature_of
 from rmqcluster.tasks.protocol.functions import Postpone, TaskFunction, tables
 from rmqcluster.tasks.protocol.values import type_name
 from rmqcluster.tasks.scheduling.rules import POSTPONED_MAX
@@ -57,7 +57,7 @@ class SubmittedTask:
         if self.function is None:
             raise OperationRefused(f"the function of {self.name} is unknown: register() it first, or read `payload`")
         args, kwargs = values.arguments_of(self.function, self.payload)
-        return dict(zip(inspect.signature(self.function).parameters, args, strict=False)) | kwargs
+        return dict(zip(signature_of(self.function).parameters, args, strict=False)) | kwargs
 
 
 class Recording:
@@ -203,7 +203,7 @@ def _run(task: SubmittedTask, function: TaskFunction[..., Any]) -> Steps[None]:
         is_in_function = False
         try:
             args, kwargs = values.arguments_of(function, task.payload)
-            inspect.signature(function).bind(*args, **kwargs)
+            signature_of(function).bind(*args, **kwargs)
             is_in_function = True
             value = yield partial(function.function, *args, **kwargs)
             is_in_function = False

@@ -18,7 +18,8 @@ TOP = Path(__file__).parents[2]
 
 def _pinned(name: str) -> dict[str, set[str]]:
     """Each requirement of a lock with its hashes."""
-    blocks = re.findall(r"^([a-z0-9-]+==\S+)((?: \\\n +--hash=\S+)+)", (TOP / "requirements" / name).read_text(), re.M)
+    text = (TOP / "requirements" / name).read_text()
+    blocks = re.findall(r"^([a-z0-9-]+==\S+)(?: ;[^\\]+?)?((?: \\\n +--hash=\S+)+)", text, re.M)
     return {requirement: set(re.findall(r"--hash=(\S+)", hashes)) for requirement, hashes in blocks}
 
 
@@ -30,6 +31,7 @@ def test_the_image_gets_what_the_runtime_is_tested_with() -> None:
     assert image.items() <= runtime.items()
     assert left_out == {
         *("docker", "requests", "urllib3", "certifi", "charset-normalizer", "idna", "ruamel-yaml", "packaging"),
+        "pywin32",
         *("markdown-it-py", "mdurl", "pygments"),
         *("cryptography", "cffi", "pycparser"),
         *("obstore", "pyrage", "paramiko", "bcrypt", "invoke", "pynacl", "typing-extensions"),

@@ -59,7 +59,8 @@ PERIOD = (
 def _export_request(options: dict[str, Any]) -> MessageRequest:
     """Build the request of `peek` or `export`, and say how its times were understood."""
     period = {name: int(moment.timestamp()) for name in ("since", "until") if (moment := options.get(name))}
-    request = MessageRequest("export", **options | period)
+    options = {**options, **period}
+    request = MessageRequest("export", **options)
     ends = (("from", request.since), ("before", request.until))
     words = [f"{end} {in_both_zones(datetime.fromtimestamp(at, UTC))}" for end, at in ends if at is not None]
     if request.since is not None and request.until is not None and request.since >= request.until:

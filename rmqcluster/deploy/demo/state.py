@@ -401,7 +401,8 @@ def _node(record: dict[str, Any]) -> NodeState:
 def _setup(record: dict[str, Any]) -> Setup:
     record = {"quorum_vhosts": "", **record}
     values = {field.name: record[field.name] for field in fields(Setup) if field.name != "tls"}
-    return Setup(**values | {"unknown": tuple(record["unknown"]), "tls": _tls_use(record.get("tls"))})
+    values["unknown"] = tuple(record["unknown"])
+    return Setup(**values, tls=_tls_use(record.get("tls")))
 
 
 def _tls_use(record: dict[str, Any] | None) -> TlsUse:

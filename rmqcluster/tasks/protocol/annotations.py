@@ -7,17 +7,27 @@ A payload never names a class, so `extended` uses this to rebuild enums, datacla
 import inspect
 import sys
 from collections.abc import Callable, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 from types import SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
 Hints = tuple[Any, ...]  # the alternatives that an annotation allows; empty if nothing is known
 
+# Since 3.14, an annotation without quotes may name what only a type checker imports. By default, reading it raises.
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    signature_of = partial(inspect.signature, annotation_format=Format.FORWARDREF)
+    _annotations_of = partial(inspect.get_annotations, format=Format.FORWARDREF)
+else:
+    signature_of = inspect.signature
+    _annotations_of = inspect.get_annotations
+
 
 @lru_cache(maxsize=4096)
 def of_parameter(function: Callable[..., Any], place: str | int) -> Hints:
     """Return the hints for a function's parameter, given by name or by position, or for its result with "return"."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     parameters = list(signature.parameters.values())
     if place == "return":
         annotations = [signature.return_annotation]
@@ -99,7 +109,7 @@ def _of_plain_field(kind: type, name: str) -> Hints:
 def _field(kind: type, name: str) -> Any:
     """Return the evaluated annotation of a field of the class or of one of its bases, or None."""
     for owner in kind.__mro__:
-        if name in (annotations := inspect.get_annotations(owner)):
+        if name in (annotations := _annotations_of(owner)):
             module_globals = getattr(sys.modules.get(owner.__module__), "__dict__", {})
             return _evaluated(annotations[name], {**vars(owner), owner.__name__: owner, **module_globals})
     return None

@@ -1,12 +1,13 @@
 """The API that code inside a task uses: hooks, exceptions that control retries, and `current_task`."""
 
-import inspect
 import os
 from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Self, TypeVar
+
+from rmqcluster.tasks.protocol.annotations import signature_of
 
 RETRY_SECONDS_MAX = 30 * 86400  # repeated from `messages`, so that this module need not import it
 Hook = Callable[..., object]
@@ -128,7 +129,7 @@ def on_task_failure(hook: H) -> H:
 def _register(hooks: list[Hook], hook: H, decorator: str, *parameters: Any) -> H:
     """Add the hook to the list, unless it is there already. Raises TypeError if it cannot take those parameters."""
     try:
-        inspect.signature(hook).bind(*parameters)
+        signature_of(hook).bind(*parameters)
     except TypeError:
         name = getattr(hook, "__name__", "hook")
         raise TypeError(f"@{decorator} needs a function like `def {name}({', '.join(parameters)})`") from None

@@ -16,6 +16,7 @@ from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 from weakref import WeakValueDictionary
 
 from rmqcluster.errors import ConfigurationError
+from rmqcluster.tasks.protocol.annotations import signature_of
 from rmqcluster.tasks.protocol.values import payload_from
 
 SECRET = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,99}", re.ASCII)  # the name of a secret
@@ -72,7 +73,7 @@ class TaskFunction(Generic[P, R]):
         update_wrapper(self, function)
         self.function: Callable[P, R] = function
         self._options = options
-        self._signature = inspect.signature(function)
+        self._signature = signature_of(function)
         self.name = options.get("name", function.__name__)
         self.has_fixed_name = "name" in options
         self.reference = f"{function.__module__}:{function.__qualname__}"

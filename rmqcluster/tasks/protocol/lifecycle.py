@@ -22,6 +22,7 @@ from types import ModuleType, TracebackType, coroutine
 from typing import TYPE_CHECKING, Any, cast
 
 from rmqcluster.tasks.protocol import control, frameworks, task_context
+from rmqcluster.tasks.protocol.annotations import signature_of
 from rmqcluster.tasks.protocol.control import Caught, CurrentTask, DoNotRetry, RetryIn, TimeLimitExceeded
 from rmqcluster.tasks.protocol.functions import Postpone, TaskFunction
 from rmqcluster.tasks.protocol.task_ids import positional_of
@@ -238,7 +239,7 @@ async def _despite_errors(finish: Finish, hook: control.Hook, *arguments: object
 
 def _check_fit(function: TaskFunction[..., Any], args: Any, kwargs: Any) -> None:
     """Raise UnfitValue if the function cannot be called with these arguments."""
-    signature = inspect.signature(function.function)
+    signature = signature_of(function.function)
     try:
         signature.bind(*args, **kwargs)
     except TypeError as error:

@@ -62,9 +62,8 @@ def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[lis
     If it joins one of the two tables in `_EMPTY`, and no scheduler has created those yet, they count as empty. Any
     other missing table raises TablesMissing.
     """
-    rows: list[Any]
     try:
-        rows = yield [*after, statement]
+        rows: list[Any] = yield [*after, statement]
     except TablesMissing:
         text = statement.text
         for table, empty in _EMPTY.items():
