@@ -75,6 +75,7 @@ def read(header_frame):
 def test_every_overridden_method_still_exists() -> None:
     """An override of a method that pika has dropped would never run, and nothing else would tell."""
     private = [name for name, one in vars(PikaConnection).items() if callable(one) and name.startswith("_")]
+    private = [name for name in private if name != "__annotate_func__"]  # Python's own, for a class with annotations
 
     assert "_on_data_available" in private
     called = ["_terminate_stream", "_process_frame"]

@@ -7,9 +7,10 @@ from pathlib import Path
 class Authority:
     """A certificate authority for one test."""
 
-    def __init__(self, directory: Path, name: str) -> None:
+    def __init__(self, directory: Path, name: str, *, has_key_usage: bool = True) -> None:
         self._directory, self.certificate, self._key = directory, directory / f"{name}.pem", directory / f"{name}.key"
-        run("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-days", "2",
+        usage = ["-addext", "keyUsage=critical,keyCertSign"] if has_key_usage else []  # required since Python 3.13
+        run("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-days", "2", *usage,
             "-keyout", self._key, "-out", self.certificate)  # fmt: skip
 
     def sign(self, name: str, address: str) -> tuple[Path, Path]:

@@ -6,7 +6,6 @@ Conversions use them for the policies that they add. A pattern *spares* the name
 import re
 from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
-from os.path import commonprefix
 
 from rmqcluster.cluster.core.versions import is_older
 
@@ -98,6 +97,14 @@ def _listed(names: Sequence[str]) -> str:
     return f"(?:{'|'.join(map(re.escape, names))})"
 
 
+def _common_prefix(first: str, last: str) -> str:
+    """Return what both names begin with, and so every name that is sorted between them."""
+    for length, (one, other) in enumerate(zip(first, last, strict=False)):
+        if one != other:
+            return first[:length]
+    return first
+
+
 def _factored(names: Sequence[str], depth: int) -> str:
     """Return a group that matches any of these sorted names, in which a common prefix is written only once."""
     if depth == 0:
@@ -105,7 +112,7 @@ def _factored(names: Sequence[str], depth: int) -> str:
     branches = []
     for _, group in groupby(names, key=lambda name: name[:1]):
         same_initial = list(group)
-        prefix = commonprefix(same_initial)  # noqa: RUF071 - these are not paths
+        prefix = _common_prefix(same_initial[0], same_initial[-1])
         suffixes = _factored([name[len(prefix) :] for name in same_initial], depth - 1) if len(same_initial) > 1 else ""
         branches.append(re.escape(prefix) + suffixes)
     return f"(?:{'|'.join(branches)})"

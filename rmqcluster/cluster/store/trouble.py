@@ -52,6 +52,8 @@ _REPLIES = (
     (("MASTERDOWN", "Link with MASTER is down"), False, "is a replica without its master", "wait for the failover"),
     (("certificate has expired",), False, "has a certificate or CA that has expired",
      "renew it; for the Redis of a stack or the demo, `rmqcluster up` does that"),
+    (("does not include key usage",), False, "has a CA without keyUsage, which Python requires since 3.13",
+     "issue the CA's certificate again with keyUsage=keyCertSign, under the same key"),
     (("WRONGTYPE", "wrong kind of value"), False, "holds a key of rmqcluster with a value of another type",
      "find it among the warnings of `rmqcluster status` and delete it"),
 )  # fmt: skip

@@ -12,8 +12,9 @@ import urllib.request  # which on macOS imports a module that only exists there
 
 ctypes.CDLL = lambda *_, **__: object()
 for name in ("pidfd_open", "pipe2", "waitid", "setresuid", "setresgid", "getresuid", "sched_getaffinity"):
-    delattr(os, name)
-del select.epoll, signal.pidfd_send_signal
+    vars(os).pop(name, None)  # conda's builds lack some already
+vars(signal).pop("pidfd_send_signal", None)
+del select.epoll
 sys.platform = "darwin"
 """
 MAIN = "from rmqcluster.__main__ import main; sys.exit(main())"

@@ -1,5 +1,6 @@
 """Ways to Redis: the URL, TLS and Sentinel."""
 
+import sys
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -146,6 +147,21 @@ def beyond(store: RedisStore) -> bool:
     except StoreUnavailable:
         return False
     return store.read_lease() is None
+
+
+@pytest.mark.ci
+@pytest.mark.redis
+@pytest.mark.skipif(sys.version_info < (3, 13), reason="earlier Pythons accept such a CA")
+def test_a_ca_that_python_refuses_is_named_as_the_cause(tmp_path: Path):
+    authority = Authority(tmp_path, "plain", has_key_usage=False)
+    certificate, key = authority.sign("server", "IP:127.0.0.1")
+    port = free_port()
+    options = ("--tls-port", str(port), "--tls-cert-file", str(certificate), "--tls-key-file", str(key))
+    with redis_server(tmp_path, *options, "--tls-auth-clients", "no"):
+        settings = by_url(f"rediss://127.0.0.1:{port}?ssl_ca_certs={authority.certificate}")
+        store = RedisStore(settings, node="rabbit@a", instance="i")
+        with closing(store), pytest.raises(StoreUnavailable, match="again with keyUsage=keyCertSign"):
+            store.snapshot()
 
 
 @pytest.mark.ci

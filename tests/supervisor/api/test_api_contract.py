@@ -54,6 +54,8 @@ def described() -> Iterator[BaseSchema]:
 
 
 @pytest.mark.ci
+# On Python 3.15, Hypothesis does not find the reference that it keeps to its own generator.
+@pytest.mark.filterwarnings("ignore:It looks like `register_random` was passed")
 @pytest.mark.parametrize(
     ("path", "mode"),
     [(path, GenerationMode.POSITIVE) for path in ROUTES]
