@@ -72,8 +72,7 @@ def run_all(cases: Sequence[int | str], noun: str) -> int:
     count = len(cases)
     began = told_at = time.monotonic()
     done, events, slowest, failed = 0, 0, 0.0, []
-    # Forked, so that the workers run what this process has patched in.
-    with multiprocessing.get_context("fork").Pool(len(os.sched_getaffinity(0))) as pool:
+    with multiprocessing.Pool(len(os.sched_getaffinity(0))) as pool:
         for outcome in pool.imap_unordered(run_one, cases, AT_ONCE):
             done, events = done + 1, events + outcome.events
             slowest = max(slowest, outcome.converged_after)

@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from multiprocessing.pool import ThreadPool
 from pathlib import Path
 
 import pytest
@@ -48,6 +49,7 @@ def test_failing_seeds_are_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest
         return Result(seed, Options(), Violation("S1", "two clusters") if seed == 12 else None, 1.0, 5, ())
 
     monkeypatch.setattr(command, "run_seed", run)
+    monkeypatch.setattr("multiprocessing.Pool", ThreadPool)  # new processes would not have that patch
 
     assert command.run_many(0, 30) == 1
     assert "30 seeds, 2 failed (7, 12; make sim SEED=7 replays one)" in capsys.readouterr().out

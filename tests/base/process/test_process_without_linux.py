@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 AS_ON_MACOS = """
-import ctypes, os, select, signal, sys
+import ctypes, os, select, signal, sys, sysconfig
 import urllib.request  # which on macOS imports a module that only exists there
 
+sysconfig.get_config_vars()  # read from a module that is named after the platform
 ctypes.CDLL = lambda *_, **__: object()
 for name in ("pidfd_open", "pipe2", "waitid", "setresuid", "setresgid", "getresuid", "sched_getaffinity"):
     vars(os).pop(name, None)  # conda's builds lack some already

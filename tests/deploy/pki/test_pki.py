@@ -170,7 +170,7 @@ def test_mistakes_are_named(tmp_path, issued, ca, cert, key, words):
 
 
 def test_what_only_a_strict_client_refuses(tmp_path):
-    authority = Authority(tmp_path, "lax")
+    authority = Authority(tmp_path, "lax", has_key_usage=False)
 
     with pytest.raises(ConfigurationError, match=r"strict TLS client refuses .* key usage"):
         check(PemFiles(authority.certificate, *authority.sign("redis", "DNS:redis")), REDIS)
