@@ -65,7 +65,7 @@ makes_venv() { "$1" -c 'import ensurepip, venv' 2>/dev/null; }
 find_python() {
   local python
   for python in "python$(<.python-version)" python3.14 /usr/bin/python3 python3 python3.13 python3.12 python3.11; do
-    command -v "$python" >/dev/null && is_python "$python" || continue
+    is_python "$python" || continue
     "$@" "$("$python" -c 'import os, sys; print(os.path.realpath(sys.executable))')" && return 0
   done
   return 1
