@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
+from rmqcluster.base.suggestions import did_you_mean
 from rmqcluster.base.text import listed, printable
 from rmqcluster.errors import WrongArgument
 from rmqcluster.operate.backup.contents import QueueName
@@ -30,7 +31,8 @@ class QueueChoice:
         for name in self.names:
             vhosts = tuple(sorted(printable(vhost) for vhost, candidate in candidates if candidate == name))
             if not vhosts:
-                raise WrongArgument(f"there is no queue {printable(name)} in {where}")
+                suggestion = did_you_mean(name, (candidate for _, candidate in candidates))
+                raise WrongArgument(f"there is no queue {printable(name)} in {where}{suggestion}")
             if len(vhosts) > 1:
                 raise WrongArgument(f"{printable(name)} is in {listed(vhosts)}; add --vhost")
         if self.vhost is not None and not candidates:

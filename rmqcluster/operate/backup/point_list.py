@@ -61,14 +61,21 @@ class PointList:
     listings: Mapping[Repository, PointListing]
 
     def queues(self, choice: QueueChoice) -> dict[ListedPoint, list[SavedQueue]]:
-        """Return what each point has of the chosen queues. One without messages, or a damaged one, is left out."""
+        """Return what each point has of the chosen queues. One without messages, or a damaged one, is left out.
+
+        Raises WrongArgument if the points have queues, but none with one of the chosen names.
+        """
+        seen: set[QueueName] = set()
 
         def is_chosen(queue: QueueName) -> bool:
+            seen.add(queue)
             return choice.vhost in (None, queue[0]) and (not choice.names or queue[1] in choice.names)
 
         histories = {
             repository: repository.queue_history(is_chosen, listing) for repository, listing in self.listings.items()
         }
+        if seen and (unknown := {*choice.names} - {name for _, name in seen}):
+            QueueChoice(tuple(sorted(unknown)), choice.vhost).among(seen, "the restore points")
         return {
             point: histories[point.repository][point.summary.number]
             for point in self.points

@@ -7,6 +7,7 @@ finds about disconnecting the clients.
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from rmqcluster.base.suggestions import did_you_mean
 from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
 from rmqcluster.broker.definitions.mistakes import is_queue_argument
@@ -47,7 +48,7 @@ def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
     if selection.vhost is not None and not facts.vhosts:
         raise WrongArgument(f"there is no vhost {printable(selection.vhost)}")
     queues_by_name = _by_name(facts)
-    wanted = [_wanted(queues_by_name.get(name, {}), selection, name) for name in selection.names]
+    wanted = [_wanted(queues_by_name, selection, name) for name in selection.names]
     plan = decide(facts, wanted, all_in=() if wanted else [vhost.name for vhost in facts.vhosts])
     return with_file_edits(survey.surveyed(session, plan), _defined_queues(session))
 
@@ -72,10 +73,11 @@ def _by_name(facts: ConversionFacts) -> Mapping[str, Mapping[str, Row]]:
     return queues_by_name
 
 
-def _wanted(rows_by_vhost: Mapping[str, Row], selection: Selection, name: str) -> WantedQueue:
-    """Return what the selection wants the queue `name` to become. `rows_by_vhost` are all queues of that name."""
-    if not rows_by_vhost:
-        raise WrongArgument(printable(f"there is no queue {name} in {selection.vhost or 'any vhost'}"))
+def _wanted(queues_by_name: Mapping[str, Mapping[str, Row]], selection: Selection, name: str) -> WantedQueue:
+    """Return what the selection wants the queue `name` to become."""
+    if not (rows_by_vhost := queues_by_name.get(name)):
+        where = printable(selection.vhost or "any vhost")
+        raise WrongArgument(f"there is no queue {printable(name)} in {where}{did_you_mean(name, queues_by_name)}")
     if len(rows_by_vhost) > 1:
         raise WrongArgument(
             printable(f"there is a queue {name} in {listed(tuple(rows_by_vhost))}: choose one with --vhost")

@@ -72,6 +72,7 @@ def test_it_converts_what_was_chosen_and_prints_only_json(brokers, capsys, words
         ("orders --unset x-max-lenght", 64, "has no argument x-max-lenght"),
         ("both", 64, "choose one with --vhost"),
         ("nothing", 64, "no queue nothing in any vhost"),
+        ("odrers", 64, "no queue odrers in any vhost. Did you mean orders?"),
         ("--all --vhost c", 64, "no vhost c"),
         ("orders auto", 1, "a auto: it is auto-delete"),
         ("auto --plan", 1, "a auto: it is auto-delete"),
