@@ -10,6 +10,8 @@ import os
 import sys
 
 NEED_LINUX = ("--demo", "dev", "entrypoint", "scheduler", "worker")  # they rely on /proc and prctl
+# These spend most of their time on imports. The others load everything first, so that no import fails half-way through.
+QUICK_COMMANDS = (None, "status", "health", "queues", "history", "explain", "env", "ui", "completion")
 EXIT_CONFIGURATION = 78
 
 
@@ -17,6 +19,7 @@ def main() -> int:
     """Run the command line, and return the exit code."""
     with_previous = zip(sys.argv[1:], sys.argv, strict=False)
     command = next((word for word, previous in with_previous if word[:1] != "-" and previous != "--stack"), None)
+    is_quick = command in QUICK_COMMANDS
     if sys.argv[1:2] == ["--demo"]:
         command = "--demo"
     is_linux = sys.platform.startswith("linux")
@@ -31,6 +34,9 @@ def main() -> int:
         from rmqcluster.supervisor.run.member import run_entrypoint
 
         return run_entrypoint()
+    if sys.version_info >= (3, 15) and is_quick:
+        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).startswith("rmqcluster."))
+        sys.set_lazy_imports("all")
     gc.disable()  # Imported objects live until the process ends, so collecting garbage now only takes time.
     from rmqcluster.cli.main import run
 

@@ -24,6 +24,15 @@ def test_the_command_line_loads_rich_only_to_draw() -> None:
     assert subprocess.run([sys.executable, "-c", told], check=False).returncode == 0
 
 
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="imports are lazy since 3.15")
+@pytest.mark.parametrize(("words", "is_lazy"), [("status", True), ("--stack . queues", True), ("--demo up", False)])
+def test_only_quick_commands_defer_their_imports(words: str, is_lazy: bool) -> None:
+    told = "import sys; from rmqcluster.__main__ import main; main(); sys.exit('redis' in sys.modules)"
+    done = subprocess.run([sys.executable, "-c", told, *words.split(), "--help"], capture_output=True, check=False)
+
+    assert (done.returncode, done.stderr) == (0 if is_lazy else 1, b"")
+
+
 @pytest.mark.parametrize(("variable", "value"), [("NO_COLOR", "1"), ("TERM", "dumb")])
 def test_without_colours_a_terminal_gets_the_plain_text(bench: Bench, run: Run, variable: str, value: str) -> None:
     """Scripts and people who want no colours read the same."""

@@ -1,5 +1,7 @@
 """Creates the target object for the cluster that `choice.py` has chosen."""
 
+from importlib.util import find_spec
+
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import Choice, TheDemo, TheSettings, TheSshHosts
@@ -18,10 +20,8 @@ def open_target(choice: Choice) -> ClusterTarget:
         return HostsTarget(choice.overriding)
     if isinstance(choice, TheSshHosts):
         return SshTarget(choice.directory)
-    try:
-        from rmqcluster.operate.targets.stack import StackTarget
-    except ModuleNotFoundError as missing:
-        raise ConfigurationError(
-            f"the module {missing.name} is not here: a stack is operated from outside of its containers"
-        ) from missing
+    if find_spec("docker") is None:
+        raise ConfigurationError("the module docker is not here: a stack is operated from outside of its containers")
+    from rmqcluster.operate.targets.stack import StackTarget
+
     return StackTarget(choice)
