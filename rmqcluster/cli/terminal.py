@@ -5,10 +5,12 @@ imported only when it is needed. A `Part` is either text, or the rows of a table
 """
 
 import json
+import math
 import os
 import shutil
 import signal
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from threading import Event
@@ -23,6 +25,8 @@ from rmqcluster.errors import ExitCode
 
 if TYPE_CHECKING:
     from rmqcluster.cli.drawing import Part
+
+ECHO_SECONDS = 0.5  # a signal within this time of another is the same request to end
 
 
 def echo(*parts: "Part") -> None:
@@ -107,17 +111,22 @@ def _screen(seconds: float, wanted: bool) -> Iterator[Callable[[Sequence["Part"]
 def ended_in_order() -> Iterator[None]:
     """Make SIGTERM and SIGHUP raise SystemExit while the context lasts.
 
-    As after Ctrl-C, `finally` blocks then clean up what was begun, and restore the terminal.
+    As after Ctrl-C, `finally` blocks then clean up what was begun, and restore the terminal. A signal that closely
+    follows another is dropped, or it would end that clean-up: a wrapper such as `timeout` passes on a signal that the
+    whole process group has got already.
     """
+    raised_at = -math.inf
 
     def raise_exit(number: int, _: object) -> None:
-        raise SystemExit(128 + number)
+        nonlocal raised_at
+        if time.monotonic() - raised_at > ECHO_SECONDS:
+            raised_at = time.monotonic()
+            raise KeyboardInterrupt if number == signal.SIGINT else SystemExit(128 + number)
 
-    saved_handlers = {
-        signal_number: signal.getsignal(signal_number) for signal_number in (signal.SIGTERM, signal.SIGHUP)
-    }
+    saved_handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
     # Only default handlers are replaced, so that a signal that nohup ignores stays ignored.
-    changed = [signal_number for signal_number, handler in saved_handlers.items() if handler is signal.SIG_DFL]
+    defaults = (signal.SIG_DFL, signal.default_int_handler)
+    changed = [signal_number for signal_number, handler in saved_handlers.items() if handler in defaults]
     for signal_number in changed:
         signal.signal(signal_number, raise_exit)
     try:

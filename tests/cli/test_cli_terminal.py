@@ -7,9 +7,11 @@ import sys
 
 import pytest
 
+from rmqcluster.cli import terminal
 from tests.cli.cli_bench import Bench, Executor, Run
 from tests.cli.cli_scenes import A, C, healthy, lost
 from tests.support.builders.shown_reports import quiet
+from tests.support.common import ENDLESS_SECONDS
 from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.redis
@@ -22,6 +24,20 @@ def test_the_command_line_loads_rich_only_to_draw() -> None:
     told = "import sys, rmqcluster.cli.main; sys.exit('rich' in sys.modules)"
 
     assert subprocess.run([sys.executable, "-c", told], check=False).returncode == 0
+
+
+@pytest.mark.parametrize(("number", "ending"), [(signal.SIGINT, KeyboardInterrupt), (signal.SIGTERM, SystemExit)])
+def test_a_signal_that_arrives_twice_does_not_end_the_clean_up(monkeypatch, number, ending) -> None:
+    """As under `timeout`. A later one does, because then the operator no longer wants to wait."""
+    monkeypatch.setattr(terminal, "ECHO_SECONDS", ENDLESS_SECONDS)
+    with terminal.ended_in_order():
+        with pytest.raises(ending):
+            signal.raise_signal(number)
+        signal.raise_signal(number)
+
+        monkeypatch.setattr(terminal, "ECHO_SECONDS", -1.0)
+        with pytest.raises(ending):
+            signal.raise_signal(number)
 
 
 @pytest.mark.skipif(sys.version_info < (3, 15), reason="imports are lazy since 3.15")
