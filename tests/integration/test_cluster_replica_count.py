@@ -35,7 +35,13 @@ def test_queues_grow_to_five_replicas_and_survive_two_lost_members(make_cluster)
     wait_until(lambda: (cluster.status(1) or {}).get("verdict") == "healthy", PATIENCE_SECONDS, "it is healthy")
     assert replica_count("sized") == 3
 
+    def has_living_leader(name: str) -> bool:
+        leader = cluster.api(5, f"/api/queues/%2Ffog/{name}?disable_stats=true")[1].get("leader")
+        return leader in map(cluster.name, (3, 4, 5))
+
     cluster.kill(1, 2)
+    # During an election, RabbitMQ answers basic.get by closing the connection.
+    wait_until(lambda: all(map(has_living_leader, ("earlier", "later"))), PATIENCE_SECONDS, "both have a leader")
     with cluster.channel(5) as channel:
         for name in ("earlier", "later"):
             assert drain(channel, name) == BODIES
