@@ -24,6 +24,10 @@ def unpack(commit: str, place: Path) -> Path:
     return place
 
 
+def text_of(commit: str, path: str) -> str:
+    return subprocess.check_output(["git", "show", f"{commit}:{path}"], cwd=ROOT, text=True)
+
+
 @contextmanager
 def checked_out(commit: str) -> Iterator[Path]:
     """A release that runs on this machine, readable by every user."""

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from rmqcluster.deploy.demo import rabbitmq
+from tests.support import releases
 from tests.support.swarm import engine_suite
 from tests.support.swarm.engine import Engine, end_leftover
 from tests.support.swarm.engine_suite import SHARED
@@ -87,7 +88,9 @@ def build(suite: str, older: Iterable[str] = (), *, with_offline_base: bool = Fa
                 _build_older(engine, suite, series)
             if with_offline_base:
                 file = "tests/support/swarm/offline.Dockerfile"
-                _docker_build(engine, OFFLINE_BASE, file, [f"BASE={names['RABBITMQ_BASE']}"], PROJECT)
+                lock = releases.text_of(releases.PREVIOUS, "requirements/image.txt")
+                arguments = [f"BASE={names['RABBITMQ_BASE']}", f"RELEASED_LOCK={lock}"]
+                _docker_build(engine, OFFLINE_BASE, file, arguments, PROJECT)
             engine.docker("image", "prune", "--force", seconds=BUILD_SECONDS)  # those that these replaced
             engine.stop()
         finally:
