@@ -30,7 +30,8 @@ def test_a_lockout_can_be_meant_is_reported_and_can_be_taken_back():
     with typed_demo(1) as demo:
         with demo.edited("rabbitmq.conf", lambda text: f"{text}proxy_protocol = true\n"):
             demo.environment[INTERVAL] = "0"
-            assert "logins are not tested" in demo.run(*UP)
+            assert f"not tested with a message: {INTERVAL} is 0" in demo.run(*UP)
+            assert "logins are not tested" in demo.run("--demo", "status")
             demo.environment[INTERVAL] = ""
             assert "UNAVAILABLE  0 of 1 members serve" in demo.run(*UP, code=2)
             assert "proxy_protocol" in demo.run("--demo", "doctor", code=1)
