@@ -14,6 +14,7 @@ from importlib import import_module
 
 import click
 import pytest
+from django.conf import settings
 
 from rmqcluster.cli.jobs import MODULES
 from rmqcluster.cli.main import cli
@@ -66,6 +67,8 @@ def library() -> dict[str, object]:
 
 
 def can_import(path: str) -> bool:
+    if not settings.configured:  # Django 6's backend reads the installed apps when it is imported
+        settings.configure()
     with suppress(ImportError, AttributeError):
         pkgutil.resolve_name(path)
         return True

@@ -83,12 +83,13 @@ def gather(
     paths: Iterable[Path | str],
     settings: Mapping[str, str] | None = None,
     path_settings: Iterable[str] = (),
+    derived: Path | None = None,
 ) -> ClusterFiles:
     """Read `dotenv`, and those of the files and folders in `paths` that exist. Raises ConfigurationError for `dotenv`.
 
     `settings` are in effect although `dotenv` may not have them, and are written into its copy. The variables in
     `path_settings` name further paths, and are corrected in that copy if they would not lead there on another host.
-    A file that contains `key` is never taken.
+    A file that contains `key` is never taken. Neither is `derived`, which `up` writes anew when it ends.
     """
     gathered = ClusterFiles({ENV: SavedFile(files.read_bytes(dotenv, env_file.BYTES_MAX))}).with_settings(
         settings or {}
@@ -104,6 +105,8 @@ def gather(
     saved = {}
     left_out = []
     for name, source, limit in _files_of(sources):
+        if source == derived:
+            continue
         try:
             file = _read(source, limit)
         except ConfigurationError as error:

@@ -49,16 +49,15 @@ class BackupsNotDeployed(NotRunning):
 
 def saved_files(project: HostsProject, keys: BackupKeys) -> ClusterFiles:
     """Return what blank hosts need of the operator's directory. Raises ConfigurationError."""
-    gathered = cluster_files.gather(
+    return cluster_files.gather(
         project.directory,
         project.directory / layout.ENV,
         keys.points,
         paths=[certificates.DIRECTORY, *layout.OPERATOR_FILES],
         settings=project.variables,  # with the edits of `scale` or `rotate`, which are saved only after consent
         path_settings=(*provided.VARIABLES, table.BACKUP_SSH_KEY_FILE.name),
+        derived=project.directory / certificates.DIRECTORY / client_trust.FILE,
     )
-    derived = f"{certificates.DIRECTORY}/{client_trust.FILE}"  # `up` writes it last, and from this machine's CAs
-    return replace(gathered, files={name: file for name, file in gathered.files.items() if name != derived})
 
 
 def deployed_keys(fleet: HostFleet) -> Iterator[BackupKeys]:

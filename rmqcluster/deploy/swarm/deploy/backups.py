@@ -11,7 +11,7 @@ from rmqcluster.deploy.backups import cluster_files, sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.backups.service_setup import BackupSetup, destination_of, keys_to_deploy
-from rmqcluster.deploy.pki import provided
+from rmqcluster.deploy.pki import client_trust, provided
 from rmqcluster.deploy.swarm.compose import stack_file
 from rmqcluster.deploy.swarm.compose.stack_contents import BYTES_MAX
 from rmqcluster.deploy.swarm.compose.stack_file import Stack
@@ -66,6 +66,7 @@ def gathered(project: Project, keys: BackupKeys) -> ClusterFiles:
         paths=[*directory.names(), *own_paths],
         settings=settings,
         path_settings=_PATH_SETTINGS,
+        derived=tls.directory(project).absolute() / client_trust.FILE,
     )
 
 

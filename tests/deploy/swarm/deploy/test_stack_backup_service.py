@@ -64,6 +64,15 @@ def test_a_rotation_reaches_it_at_once_and_leaves_no_old_directory(swarm, run, m
     assert "up to date" in run("up", "--plan")[1]
 
 
+def test_the_file_that_up_writes_for_clients_is_no_change(swarm, run):  # noqa: F811
+    set_values(BACKUP="1")
+    run("up")
+    Path("tls/fog").mkdir(parents=True, exist_ok=True)
+    Path("tls/fog/ca-and-public.pem").write_text("the CAs of another machine")
+
+    assert "up to date" in run("up", "--plan")[1]
+
+
 def test_a_wrong_destination_changes_nothing_and_makes_no_key(running, run, vault):  # noqa: F811
     vault.touch()
     set_values(**ON_S3)
