@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
-from rmqcluster import assets
+from rmqcluster import __version__, assets
 from rmqcluster.base.config import table
 from tests.support.swarm.checkouts import clone_as_on_windows
 from tests.support.swarm.images import OFFICIAL_IMAGES
@@ -24,6 +24,10 @@ both = pytest.mark.parametrize("file", [DEV, STACK])
 
 def services(file: str) -> Any:
     return YAML(typ="safe").load(TOP / file)["services"]
+
+
+def test_each_release_makes_compose_build_its_own_image() -> None:
+    assert services(DEV)["secrets"]["image"].startswith(f"rmqcluster-dev:{__version__}-")
 
 
 @both
