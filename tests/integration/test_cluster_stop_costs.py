@@ -154,5 +154,5 @@ def test_the_count_of_a_classic_queue_outlives_the_lease_holder_that_had_it(clus
     cluster.kill(holder)
     wait_until(lambda: copies(survivors[0]).get("uncounted"), PATIENCE_SECONDS, "the queue is seen to be down")
 
-    said = cluster.cli(survivors[0], "status", "--json").stdout  # the text has room for fewer facts
+    said = cluster.cli(survivors[0], "status").stdout
     assert "with 100 messages at the last count: app1 orders" in said, said

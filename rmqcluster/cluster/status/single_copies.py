@@ -43,7 +43,7 @@ def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
     if not copies.queues:
         return
     is_alone = picture.total == 1
-    yield Note(_in_words(copies, is_alone), harmless=True)
+    yield Note(_in_words(copies, is_alone), harmless=True, essential=bool(copies.uncounted))
     if copies.no_room:
         yield _no_room(copies.no_room)
     if is_healthy and not is_alone and picture.operation is None and picture.change is None:

@@ -152,6 +152,13 @@ def test_the_queues_of_a_member_that_is_down_keep_their_last_count(earlier, word
     assert len(samples(found)) == 1  # the metric has only what is counted now
 
 
+def test_the_last_count_is_on_the_screen_however_much_else_is_wrong():
+    found = status(while_c_is_down(count(C_IS_DOWN, COUNTED)))
+    crowded = replace(found, reasons=(*found.reasons, *(f"fault {number}" for number in range(9))))
+
+    assert "with 100 messages at the last count" in status_text(crowded)
+
+
 def test_a_replica_that_is_down_stays_named_and_is_added_to_the_others():
     spool = replace(replicated("spool", {C}, messages=100), leader=C)
     others = tuple(classic(name, messages=1) for name in "abcd")
