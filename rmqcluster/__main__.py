@@ -10,7 +10,7 @@ import os
 import sys
 
 NEED_LINUX = ("--demo", "dev", "entrypoint", "scheduler", "worker")  # they rely on /proc and prctl
-# These spend most of their time on imports. The others load everything first, so that no import fails half-way through.
+# These spend most of their time on imports. The others load everything first, so that no import fails amid a change.
 QUICK_COMMANDS = (None, "status", "health", "queues", "history", "explain", "env", "ui", "completion")
 EXIT_CONFIGURATION = 78
 

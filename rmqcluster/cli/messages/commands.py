@@ -26,7 +26,7 @@ from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.forwarding import TypedTime
 from rmqcluster.cli.runner import recorded
 from rmqcluster.cli.session import json_option, target_options
-from rmqcluster.cli.terminal import echo_json, echo_result, ended_in_order, warn
+from rmqcluster.cli.terminal import ECHO_SECONDS, echo_json, echo_result, ended_in_order, warn
 from rmqcluster.errors import CommandFailed, ExitCode
 from rmqcluster.operate.messages import files
 from rmqcluster.operate.messages.files import Ask
@@ -131,24 +131,27 @@ def _progress(*, ends_batches: bool) -> Iterator[Callable[[int], None]]:
     """Yield a function that takes the number of messages handled so far, and prints it every few seconds.
 
     With `ends_batches`, the first Ctrl-C or SIGTERM lets the current batch finish, so that no message is duplicated.
-    The function then raises CommandFailed. A second signal interrupts at once.
+    The function then raises CommandFailed. A later signal interrupts at once.
     """
     printed_at = time.monotonic()
-    is_stopping = False
+    signalled_at: float | None = None
     saved_handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
 
     def restore() -> None:
         for number, handler in saved_handlers.items():
             signal.signal(number, handler)
 
-    def stop_soon(*_: object) -> None:
-        nonlocal is_stopping
-        is_stopping = True
-        restore()
+    def stop_soon(number: int, _: object) -> None:
+        nonlocal signalled_at
+        if signalled_at is None:
+            signalled_at = time.monotonic()
+        elif time.monotonic() - signalled_at > ECHO_SECONDS:
+            restore()
+            signal.raise_signal(number)
 
     def report(messages: int) -> None:
         nonlocal printed_at
-        if is_stopping:
+        if signalled_at is not None:
             raise CommandFailed(f"interrupted after {messages:,} messages. None is lost")
         # Signals are deferred only from the first report on, because until then there is little to wait for.
         for number, handler in saved_handlers.items():

@@ -89,7 +89,7 @@ def gather(
 
     `settings` are in effect although `dotenv` may not have them, and are written into its copy. The variables in
     `path_settings` name further paths, and are corrected in that copy if they would not lead there on another host.
-    A file that contains `key` is never taken. Neither is `derived`, which `up` writes anew when it ends.
+    A file that contains `key` is never taken. Neither is `derived`, which `up` writes again when it ends.
     """
     gathered = ClusterFiles({ENV: SavedFile(files.read_bytes(dotenv, env_file.BYTES_MAX))}).with_settings(
         settings or {}

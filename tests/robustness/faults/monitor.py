@@ -37,12 +37,12 @@ def e2_the_lease_holder_sleeps_past_its_lease(scene: Scene) -> None:
     scene.kill(dead)
     scene.await_unregistered(dead, 3 * scene.ttl)
     # The event is written a moment after the removal.
-    removals = wait_until(lambda: seen.events(taken_over, "RemoveMember"), scene.ttl, "the removal is recorded")
+    wait_until(lambda: seen.events(taken_over, "RemoveMember"), scene.ttl, "the removal is recorded")
     late = [
         event for event in seen.events(taken_over) if event["actor"] == old and 0 < int(event["epoch"] or 0) <= epoch
     ]
     assert not [event for event in late if event["kind"] not in ENDS], late
-    assert len(removals) == 1
+    assert len(seen.events(taken_over, "RemoveMember")) == 1
 
 
 def e4_the_lease_holder_dies_with_an_operation_to_do(scene: Scene) -> None:
