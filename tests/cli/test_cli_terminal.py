@@ -8,6 +8,8 @@ import sys
 import pytest
 
 from rmqcluster.cli import terminal
+from rmqcluster.cli.messages import commands as message_commands
+from rmqcluster.errors import CommandFailed
 from tests.cli.cli_bench import Bench, Executor, Run
 from tests.cli.cli_scenes import A, C, healthy, lost
 from tests.support.builders.shown_reports import quiet
@@ -38,6 +40,20 @@ def test_a_signal_that_arrives_twice_does_not_end_the_clean_up(monkeypatch, numb
         monkeypatch.setattr(terminal, "ECHO_SECONDS", -1.0)
         with pytest.raises(ending):
             signal.raise_signal(number)
+
+
+def test_a_signal_that_arrives_twice_lets_a_batch_of_messages_end(monkeypatch) -> None:
+    monkeypatch.setattr(message_commands, "ECHO_SECONDS", ENDLESS_SECONDS)
+    with terminal.ended_in_order(), message_commands._progress(ends_batches=True) as report:
+        report(100)
+        signal.raise_signal(signal.SIGTERM)
+        signal.raise_signal(signal.SIGTERM)
+        with pytest.raises(CommandFailed, match="interrupted after 200 messages"):
+            report(200)
+
+        monkeypatch.setattr(message_commands, "ECHO_SECONDS", -1.0)
+        with pytest.raises(SystemExit):
+            signal.raise_signal(signal.SIGTERM)
 
 
 @pytest.mark.skipif(sys.version_info < (3, 15), reason="imports are lazy since 3.15")
