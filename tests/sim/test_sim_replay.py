@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim import __main__ as command
+from tests.sim import batches
 from tests.sim.faults import Options
 from tests.sim.kernel import Violation
 from tests.sim.run import Result, run_seed
-from tests.support.common import slow_after_first
+from tests.support.common import PATIENCE_SECONDS, slow_after_first
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 
@@ -41,6 +41,14 @@ def test_hash_order_does_not_matter(seed_count: int) -> None:
     assert trace("1") == trace("2") != b""
 
 
+@pytest.mark.ci
+def test_the_command_runs_seeds_in_processes_of_its_own() -> None:
+    argv = [sys.executable, "-m", "tests.sim", "--seeds", "2"]
+    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=True)
+
+    assert done.stdout.startswith("2 seeds, 0 failed")
+
+
 def test_failing_seeds_are_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     """Whoever runs many seeds learns which failed, a bug of the code under test among them, and the exit code is 1."""
 
@@ -48,9 +56,9 @@ def test_failing_seeds_are_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest
         assert seed != 7, "a bug"
         return Result(seed, Options(), Violation("S1", "two clusters") if seed == 12 else None, 1.0, 5, ())
 
-    monkeypatch.setattr(command, "run_seed", run)
+    monkeypatch.setattr(batches, "run_seed", run)
     monkeypatch.setattr("multiprocessing.Pool", ThreadPool)  # new processes would not have that patch
 
-    assert command.run_many(0, 30) == 1
+    assert batches.run_many(0, 30) == 1
     assert "30 seeds, 2 failed (7, 12; make sim SEED=7 replays one)" in capsys.readouterr().out
-    assert command.run_many(20, 5) == 0
+    assert batches.run_many(20, 5) == 0
