@@ -10,7 +10,7 @@ import pytest
 
 from rmqcluster.cli.swarm.opening import place
 from rmqcluster.deploy.swarm.deploy import acts
-from rmqcluster.deploy.swarm.project import environment
+from rmqcluster.deploy.swarm.project import directory, environment
 from rmqcluster.operate.targets.choice import TheStack
 from rmqcluster.operate.targets.stack import StackTarget
 from tests.deploy.swarm.stack_places import made
@@ -170,9 +170,11 @@ def advised(line: str) -> str:
     return command.replace(f"ENV_FILE={TOP / '.env.example'} rmqcluster ", "")
 
 
-def test_up_says_all_that_is_missing_at_once(server: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_up_says_all_that_is_missing_at_once(server: EngineServer, run: Run) -> None:
     """On a host with nothing: all secrets, each image, and what to do with one host."""
-    monkeypatch.chdir(TOP)
+    for name in directory.names():  # not in the checkout itself, where `up` would issue certificates
+        Path(name).parent.mkdir(exist_ok=True)
+        shutil.copy(TOP / name, name)
     node = {
         "ID": "id-manager1",
         "Spec": {"Role": "manager", "Availability": "active"},
