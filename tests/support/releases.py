@@ -9,12 +9,19 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from rmqcluster.base.process import syscalls
 from rmqcluster.broker.version import find_scripts
 from tests.support.common import PATIENCE_SECONDS
 
 ROOT = Path(__file__).parents[2]
 PREVIOUS = "24dcc2d9"
 PREVIOUS_VERSION = "0.18.2"
+SYSTEM_CALLS = """
+import os, signal
+from rmqcluster import syscalls
+for module, name in ((os, "pidfd_open"), (os, "memfd_create"), (signal, "pidfd_send_signal")):
+    vars(module).setdefault(name, getattr(syscalls, name))
+"""
 
 
 def unpack(commit: str, place: Path) -> Path:
@@ -38,7 +45,16 @@ def checked_out(commit: str) -> Iterator[Path]:
         finder, debian = place / "rmqcluster/broker/version.py", '"/usr/lib/rabbitmq/bin"'
         assert debian in finder.read_text()
         finder.write_text(finder.read_text().replace(debian, repr(str(find_scripts(os.environ).directory))))
+        if not any(place.glob("rmqcluster/**/syscalls.py")):
+            _supply_system_calls(place / "rmqcluster")
         yield place
+
+
+def _supply_system_calls(package: Path) -> None:
+    """Give an early release the calls that it expects in `os` and `signal`, and that conda's Python lacks."""
+    shutil.copy(syscalls.__file__, package / "syscalls.py")
+    with (package / "__init__.py").open("a") as file:
+        file.write(SYSTEM_CALLS)
 
 
 def install_this_code(installed: Path) -> None:
