@@ -193,7 +193,8 @@ async def _consume_with_aio_pika(server: Server) -> int:
 
 
 def url(server: Server) -> str:
-    return f"amqp://{server.user}:{quote(server.password)}@{server.host}:{server.port}/{quote(server.vhost, safe='')}"
+    address = f"{server.host}:{server.port}/{quote(server.vhost, safe='')}"
+    return f"{'amqps' if server.tls else 'amqp'}://{server.user}:{quote(server.password)}@{address}"
 
 
 def _rows(speeds: dict[str, list[Speed]]) -> list[Row]:

@@ -6,19 +6,16 @@ import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 from bench.hostloss import OURS
 from bench.sides import BrokersAlone, Side
-from rmqcluster.base.config.settings import TlsMode
+from bench.tls_cluster import TlsCluster
 from rmqcluster.broker.erlang import as_json, evaluator, function_in, json_call
-from rmqcluster.deploy.demo import setups, tls
-from rmqcluster.deploy.demo.state import DemoState
-from tests.support.clusters.netcluster import NetCluster, machine
+from tests.support.clusters.netcluster import machine
 
 LIMIT_BYTES = 2 * 2**30  # that of a default stack
 SMALL_QUEUE = "small"
@@ -47,18 +44,8 @@ def backlogs(share: float) -> list[Backlog]:
     ]
 
 
-class LimitedCluster(NetCluster):  # type: ignore[misc]
-    """Has TLS for clients and among its members, and starts each in a memory cgroup below that of this process."""
-
-    demo: DemoState
-
-    def form(self) -> None:
-        addresses = (*map(self.address, self.numbers), self.demo.settings["REDIS_HOST"])
-        leaves = tuple(replace(leaf, hosts=(*leaf.hosts, *addresses)) for leaf in tls.LEAVES)
-        with patch.object(tls, "LEAVES", leaves):
-            self.demo = tls.from_the_start(setups.pinned(self.demo, self.owner), TlsMode.ONLY, self.owner)
-        self.bind_redis()
-        super().form()
+class LimitedCluster(TlsCluster):
+    """Starts each member in a memory cgroup below that of this process."""
 
     def start(self, *numbers: int, **options: Any) -> None:
         parent = _own_cgroup()

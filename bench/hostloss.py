@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from bench.pause import CALM_SECONDS, await_calm
 from bench.rivals import Say, until
 from bench.table import Row, middle, spread, version
+from bench.tls_cluster import TlsCluster
 from rmqcluster.base.config.policy import Policy
 from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL, has_key
 from rmqcluster.client.ledger import Ledger
@@ -30,10 +31,10 @@ SPREAD_SECONDS = 35.0  # by then leaders are spread over the other hosts, which 
 NO_LIMIT = {"RMQCLUSTER_PEER_TIMEOUT_SECONDS": "0"}
 # `net_ticktime`, and the failure detector's poll interval in milliseconds.
 PEERS = {"RabbitMQ's defaults": (60, 5000), "tuned RabbitMQ": (4, 1000)}
-# Those two as a broker has them, and the TCP timeouts of its links.
+# Those two as a broker has them, and the TCP timeouts of its sockets.
 _TIMING = """{net_kernel:get_net_ticktime(), application:get_env(aten, poll_interval, unset),
-    lists:usort([Timeout || {_, Link} <- erlang:system_info(dist_ctrl),
-        {ok, [{raw, _, _, <<Timeout:32/native>>}]} <- [inet:getopts(Link, [{raw, 6, 18, 4}])]])}."""
+    lists:usort([Timeout || Socket <- erlang:ports(), erlang:port_info(Socket, name) == {name, "tcp_inet"},
+        {ok, [{raw, _, _, <<Timeout:32/native>>}]} <- [inet:getopts(Socket, [{raw, 6, 18, 4}])]])}."""
 
 
 @dataclass(slots=True)
@@ -82,7 +83,7 @@ def _check_timing(cluster: NetCluster, tick_seconds: int, poll_milliseconds: int
 @contextmanager
 def _formed(configuration: str, variables: dict[str, str]) -> Iterator[NetCluster]:
     netcluster.CONFIGURATION = configuration
-    cluster = NetCluster(3, variables)
+    cluster = TlsCluster(3, variables)
     try:
         cluster.form()
         yield cluster

@@ -32,7 +32,7 @@ def measure(kills: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ours: list[Kill] = []
     theirs: list[Kill] = []
-    with laid_out(RMQCLUSTER_SETTLE_SECONDS=SETTLE) as supervised, laid_out() as plain:
+    with laid_out(has_tls=True, RMQCLUSTER_SETTLE_SECONDS=SETTLE) as supervised, laid_out(has_tls=True) as plain:
         supervised.form_supervised()
         plain.form_plain()
         for turn in range(kills):

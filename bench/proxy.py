@@ -24,6 +24,7 @@ from bench import client, hostloss
 from bench.publishers import LIBRARIES, OURS, PAHO, QUEUE
 from bench.rivals import Say, until
 from bench.table import Row, middle, spread
+from bench.tls_cluster import TlsCluster
 from rmqcluster.base.config.policy import Policy
 from rmqcluster.base.retry import Retry
 from rmqcluster.client import Server
@@ -34,7 +35,7 @@ from tests.support.clusters.netcluster import NetCluster
 from tests.support.other_clients import fleet
 from tests.support.proxy_rig import RunningProxy, proxy_of
 
-MQTT_PORT = 1883
+MQTT_PORT = 8883
 AWAY_SECONDS = 25.0
 WARM_UP_SECONDS = 5.5  # aio-pika does not connect again within five seconds of its last connection
 DECLARE_SECONDS = 30.0
@@ -58,8 +59,10 @@ WAYS = [way for way in product(LIBRARIES, (False, True)) if way != (OURS, True)]
 def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     rows: list[Row] = []
-    with TemporaryDirectory() as libraries, _formed() as cluster, proxy_of(cluster, {"mqtt": MQTT_PORT}) as proxy:
-        variables = fleet.install_python(Path(libraries))
+    with ExitStack() as ends:
+        variables = fleet.install_python(Path(ends.enter_context(TemporaryDirectory())))
+        cluster = ends.enter_context(_formed())
+        proxy = ends.enter_context(proxy_of(cluster, {"mqtts": MQTT_PORT}))
         costs = [*_throughput(cluster, proxy, 3 * rounds), _memory(cluster, proxy)]
         for title, fault in FAULTS.items():
             pauses: dict[Way, list[float]] = defaultdict(list)
@@ -76,17 +79,17 @@ def measure(rounds: int, say: Say) -> list[Row]:
 def _formed() -> Iterator[NetCluster]:
     _, open_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, open_files))
-    netcluster.CONFIGURATION = f"{hostloss.REMOTE}mqtt.listeners.tcp.1 = {MQTT_PORT}\n"
-    with closing(NetCluster(3, hostloss.OURS)) as cluster:
+    netcluster.CONFIGURATION = f"{hostloss.REMOTE}mqtt.listeners.ssl.1 = {MQTT_PORT}\n"
+    with closing(TlsCluster(3, hostloss.OURS)) as cluster:
         layout.write(cluster.demo.directory / setups.PLUGINS, "[rabbitmq_management,rabbitmq_mqtt].\n", cluster.owner)
         cluster.form()
-        yield cluster
+        with patch.dict(os.environ, SSL_CERT_FILE=str(cluster.demo.tls_file("ca"))):
+            yield cluster
 
 
 def _member(cluster: NetCluster, number: int) -> Server:
-    return Server(
-        cluster.address(number), cluster.demo.node(number).amqp_port, "app1", cluster.secret("application"), "app1"
-    )
+    server: Server = cluster.servers(number, user="app1", secret="application", vhost="app1").listed[0]
+    return server
 
 
 def _connect(server: Server) -> pika.BlockingConnection:
@@ -141,7 +144,7 @@ def _require_connected(pids: Mapping[str, int], address: str) -> None:
 def _servers(way: Way, members: list[Server], proxy: RunningProxy) -> list[Server]:
     library, is_proxied = way
     if is_proxied:
-        return [replace(members[0], host=HOST, port=proxy.ports["mqtt" if library == PAHO else "amqp"])]
+        return [replace(members[0], host=HOST, port=proxy.ports["mqtts" if library == PAHO else "amqps"])]
     return [replace(member, port=MQTT_PORT) for member in members] if library == PAHO else members
 
 
@@ -194,7 +197,7 @@ def _pause_rows(title: str, pauses: Mapping[Way, list[float]]) -> Iterator[Row]:
 def _throughput(cluster: NetCluster, proxy: RunningProxy, rounds: int) -> Iterator[Row]:
     """Measure in many short turns, since the rate drifts by more than the proxy costs."""
     direct = _member(cluster, 1)
-    proxied = replace(direct, host=HOST, port=proxy.ports["amqp"])
+    proxied = replace(direct, host=HOST, port=proxy.ports["amqps"])
     with proxy.only(1), patch.object(client, "PUBLISH_SECONDS", 1.5):
         for title, publish in client.OTHER_PUBLISHERS.items():
             rates: dict[Server, list[float]] = {proxied: [], direct: []}
@@ -210,7 +213,7 @@ def _throughput(cluster: NetCluster, proxy: RunningProxy, rounds: int) -> Iterat
 
 
 def _memory(cluster: NetCluster, proxy: RunningProxy) -> Row:
-    proxied = replace(_member(cluster, 1), host=HOST, port=proxy.ports["amqp"])
+    proxied = replace(_member(cluster, 1), host=HOST, port=proxy.ports["amqps"])
     with ExitStack() as connections:
         channels = [connections.enter_context(_connect(proxied)).channel() for _ in range(CONNECTIONS)]
         for channel in channels:

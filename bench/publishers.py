@@ -1,6 +1,7 @@
 """`python -m bench.publishers LIBRARY`: publishes with confirms and default settings, and prints the time of each.
 
-`URLS` lists the servers. A library that takes one address gets a name that resolves to all of them, in that order.
+`URLS` lists the servers, and `SSL_CERT_FILE` names their CA. A library that takes one address gets a name that resolves
+to all of them, in that order.
 """
 
 import asyncio
@@ -29,7 +30,7 @@ def _ours(urls: list[str]) -> None:
     from rmqcluster.client import NotConfirmed, Publisher, Server, Servers
 
     servers = [
-        Server(url.hostname or "", url.port or 0, url.username or "", url.password or "", url.path[1:])
+        Server(url.hostname or "", url.port or 0, url.username or "", url.password or "", url.path[1:], tls=True)
         for url in map(urlsplit, urls)
     ]
     chosen = Servers(servers[:1])
@@ -87,7 +88,8 @@ def _paho(urls: list[str]) -> None:
     client = paho.Client(paho.CallbackAPIVersion.VERSION2)
     client.username_pw_set(f"{url.path[1:]}:{url.username}", url.password)
     client.on_publish = lambda *_: acknowledged.release()
-    client.connect(ANY_MEMBER)
+    client.tls_set()
+    client.connect(ANY_MEMBER, url.port)
     client.loop_start()
     while True:
         client.publish(QUEUE, b"", qos=1)

@@ -5,6 +5,7 @@ import json
 import math
 import os
 import signal
+import ssl
 import tempfile
 import time
 from base64 import b64encode
@@ -21,6 +22,7 @@ from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Secret, Settings, TlsMode
 from rmqcluster.base.process.procfs import ProcessId
 from rmqcluster.broker.account import MONITOR_USER, monitor_password
+from rmqcluster.broker.conf import distribution
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Server, Servers
@@ -54,7 +56,7 @@ def until(condition: Callable[[], object], what: str, every_seconds: float = POL
 
 def running(demo: DemoState, one: NodeState) -> set[str]:
     """Whom this node's broker sees running; empty while it does not answer."""
-    rows = call(one, monitor_account(demo), "GET", "/api/nodes?disable_stats=true&columns=name,running")
+    rows = call(demo, one, monitor_account(demo), "GET", "/api/nodes?disable_stats=true&columns=name,running")
     return {row["name"] for row in rows if row.get("running")} if isinstance(rows, list) else set()
 
 
@@ -63,10 +65,21 @@ def monitor_account(demo: DemoState) -> Server:
     return Server("", user=MONITOR_USER, password=monitor_password(Secret(cookie)).value)
 
 
-def call(one: NodeState, account: Server, method: str, path: str, body: bytes | None = None) -> Any:
+def trust(demo: DemoState) -> ssl.SSLContext | None:
+    """Return the context of a client that trusts the demo's CA, or None if the demo has no TLS."""
+    return None if demo.tls is TlsMode.OFF else ssl.create_default_context(cafile=demo.tls_file("ca"))
+
+
+def management(demo: DemoState, one: NodeState) -> http.client.HTTPConnection:
+    if context := trust(demo):
+        return http.client.HTTPSConnection(HOST, one.management_tls_port, timeout=ANSWER_SECONDS, context=context)
+    return http.client.HTTPConnection(HOST, one.management_port, timeout=ANSWER_SECONDS)
+
+
+def call(demo: DemoState, one: NodeState, account: Server, method: str, path: str, body: bytes | None = None) -> Any:
     """What this node's management API answers; None while it gives no usable answer."""
     token = b64encode(f"{account.user}:{account.password}".encode()).decode()
-    connection = http.client.HTTPConnection(HOST, one.management_port, timeout=ANSWER_SECONDS)
+    connection = management(demo, one)
     try:
         headers = {"Authorization": f"Basic {token}", "Content-Type": "application/json"}
         connection.request(method, path, body, headers)
@@ -77,6 +90,19 @@ def call(one: NodeState, account: Server, method: str, path: str, body: bytes | 
         return None
     finally:
         connection.close()
+
+
+def tls_listener(demo: DemoState, number: int) -> list[str]:
+    """Return the lines of rabbitmq.conf that give a broker without a supervisor the demo's TLS, if it has that."""
+    if demo.tls is TlsMode.OFF:
+        return []
+    files = {"cacertfile": "ca", "certfile": "member", "keyfile": "member"}
+    prefixes = ("ssl_options", "management.ssl")
+    return [
+        *(f"{prefix}.{name} = {demo.tls_file(file)}" for prefix in prefixes for name, file in files.items()),
+        f"listeners.ssl.default = {demo.node(number).amqps_port}",
+        f"management.ssl.port = {demo.node(number).management_tls_port}",
+    ]
 
 
 def all_mutual(demo: DemoState) -> bool:
@@ -132,6 +158,7 @@ class Cluster:
             "cluster_formation.peer_discovery_backend = classic_config",
             *(f"cluster_formation.classic_config.nodes.{n.number} = {n.name}" for n in self.demo.nodes),
             "log.console = true",
+            *tls_listener(self.demo, number),
         ]
         layout.write(home / "conf.d" / "90-discovery.conf", "\n".join(lines) + "\n", self.owner, 0o600)
         cookie = self.demo.secret_file("cookie").read_text().strip()
@@ -140,6 +167,8 @@ class Cluster:
         inherited = node.environment(self.demo, one)
         files = {name: inherited[name] for name in ("RABBITMQ_CONFIG_FILE", "RABBITMQ_CONFIG_FILES")}
         environment = broker_environment(settings, inherited, home / "conf.d", None) | files
+        flags = environment.get("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", ""), *distribution.flags(settings.tls)
+        environment["RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"] = " ".join(flags)
         argv = [find_scripts(os.environ).path("rabbitmq-server")]
         self.brokers[number] = services.spawn(argv, environment, self.demo.log_file(number), home, self.owner)
 
@@ -179,7 +208,7 @@ class Cluster:
         return Server("", user=ADMIN_USER, password=self.demo.secret_file("admin").read_text().strip())
 
     def ask(self, number: int, method: str, path: str, body: bytes | None = None) -> Any:
-        return call(self.demo.node(number), self.account(), method, path, body)
+        return call(self.demo, self.demo.node(number), self.account(), method, path, body)
 
     def quorum_queues(self, asked: int) -> list[dict[str, Any]]:
         """As this broker lists them; none while it does not answer."""
@@ -236,13 +265,16 @@ class Cluster:
         return redis.Redis(host=HOST, port=self.demo.redis.port, password=password, decode_responses=True)
 
     def servers(self, *numbers: int) -> list[Server]:
-        account = replace(self.account(), host=HOST, vhost="/fog")
-        return [replace(account, port=self.demo.node(number).amqp_port) for number in numbers]
+        account = replace(self.account(), host=HOST, vhost="/fog", tls=self.demo.tls is not TlsMode.OFF)
+        nodes = map(self.demo.node, numbers)
+        return [replace(account, port=one.amqps_port if account.tls else one.amqp_port) for one in nodes]
 
     def ledger(self, *, queues: int, first: int) -> Ledger:
         """A load that counts every message, one publisher a node; its queues are declared through `first`."""
         order = [first, *(number for number in self.numbers if number != first)]
-        return Ledger(Servers(self.servers(*order)), queues=queues, publishers=len(order), prefix="bench")
+        return Ledger(
+            Servers(self.servers(*order), tls=trust(self.demo)), queues=queues, publishers=len(order), prefix="bench"
+        )
 
 
 @contextmanager

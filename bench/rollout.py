@@ -53,8 +53,7 @@ def measure(rounds: int, say: Say) -> list[Row]:
     """The rows of the report."""
     ours: list[Round] = []
     theirs: list[Round] = []
-    with laid_out() as supervised, laid_out() as plain:
-        supervised.demo = setups.pinned(supervised.demo, supervised.owner)
+    with laid_out(has_tls=True) as supervised, laid_out(has_tls=True) as plain:
         supervised.form_supervised()
         plain.form_plain()
         for turn in range(rounds):

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import pika
 
 from bench.hostloss import OURS
-from bench.rivals import until
+from bench.rivals import tls_listener, until
 from bench.table import version
 from rmqcluster.base.config.settings import TlsMode, TlsSettings
 from rmqcluster.broker.conf import distribution
@@ -72,10 +72,7 @@ class BrokersAlone(NetCluster):  # type: ignore[misc]
         ]
         if (as_numbers(version()) or (4, 2)) < (4, 2):
             lines.append("cluster_partition_handling = pause_minority")
-        if (tls := self._tls()).is_on:
-            files = {"cacertfile": tls.ca, "certfile": tls.cert, "keyfile": tls.cert}
-            lines += [f"ssl_options.{name} = {file}" for name, file in files.items()]
-            lines.append(f"listeners.ssl.default = {self.demo.node(number).amqps_port}")
+        lines += tls_listener(self.demo, number)
         return "".join(f"{line}\n" for line in lines)
 
     def _tls(self) -> TlsSettings:

@@ -393,9 +393,12 @@ class Cluster:
             "RMQCLUSTER_PASSWORD": self.secret(secret),
         }
 
+    def management(self, number: int) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection(HOST, self.demo.node(number).management_port, timeout=COMMAND_SECONDS)
+
     def api(self, number: int, path: str, user: str = "admin", password: str | None = None) -> tuple[int, Any]:
         """GET of the management API: status and JSON. Raises OSError while nobody answers."""
-        connection = http.client.HTTPConnection(HOST, self.demo.node(number).management_port, timeout=COMMAND_SECONDS)
+        connection = self.management(number)
         try:
             token = _basic(user, password if password is not None else self.secret("admin"))
             connection.request("GET", path, headers={"Authorization": token})
