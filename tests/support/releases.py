@@ -19,8 +19,9 @@ PREVIOUS_VERSION = "0.18.2"
 SYSTEM_CALLS = """
 import os, signal
 from rmqcluster import syscalls
-for module, name in ((os, "pidfd_open"), (os, "memfd_create"), (signal, "pidfd_send_signal")):
-    vars(module).setdefault(name, getattr(syscalls, name))
+vars(os).setdefault("pidfd_open", lambda pid, flags=0: syscalls.pidfd_open(pid))
+vars(os).setdefault("memfd_create", syscalls.memfd_create)
+vars(signal).setdefault("pidfd_send_signal", syscalls.pidfd_send_signal)
 """
 
 
