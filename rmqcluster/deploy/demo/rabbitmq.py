@@ -206,7 +206,7 @@ def _create(program: str, series: str, prefix: Path) -> None:
     # because a conda environment cannot be moved.
     if prefix.exists():
         shutil.rmtree(prefix)
-    argv = [program, "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels"]
+    argv = [program, "create", "--yes", "--prefix", str(prefix), "--override-channels"]
     argv += ["--channel", "conda-forge", f"rabbitmq-server={series}"]
     # Use a separate package cache. The installed files are links into it, and the broker's user may not be able
     # to read the user's own cache.
