@@ -96,14 +96,16 @@ def is_current(o: Observation) -> bool:
 def inspect_again_seconds(o: Observation) -> float:
     """Return the interval between inspections while something is unfinished.
 
-    It is short right after the members have changed, and then grows. It stays short while a fault is suspected.
+    It is short right after the members have changed or a replica was added, since the next one may wait for that one.
+    Then it grows. It stays short while a fault is suspected.
     """
     if _is_copying(o):
         return INSPECT_SECONDS_MIN if _is_a_copy_ending(o) else COPYING_SECONDS
     if _may_be_stuck(o):
         return SUSPECT_SECONDS
     longest = SUSPECT_SECONDS if _suspects_a_part(o) else INSPECT_SECONDS_MAX
-    return min(longest, max(INSPECT_SECONDS_MIN, (o.now - o.members_changed_at) / 4))
+    changed_at = max(o.members_changed_at, o.queues.copied_at if o.queues is not None else 0.0)
+    return min(longest, max(INSPECT_SECONDS_MIN, (o.now - changed_at) / 4))
 
 
 def _is_copying(o: Observation) -> bool:
