@@ -32,7 +32,9 @@ def fails_alone(o: Observation) -> bool:
     if not disk_unusable(o) or o.disk.marker is None:
         return False
     members = o.disk.marker.members
-    sound = [node for node, peer in evidence.others(o).items() if node in members and _serves_on_sound_disk(peer)]
+    # A peer's last announcement outlives it, so one that this broker has lost does not count.
+    peers = {node: peer for node, peer in evidence.others(o).items() if o.view is None or node in o.view.running}
+    sound = [node for node, peer in peers.items() if node in members and _serves_on_sound_disk(peer)]
     return len(sound) >= evidence.majority_of(len(members))
 
 

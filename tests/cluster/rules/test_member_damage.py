@@ -112,6 +112,10 @@ def stopping(o, seconds, was_killed=False):
     return replace(o, broker=replace(o.broker, phase=BrokerPhase.STOPPING, since=NOW - seconds, was_killed=was_killed))
 
 
+def test_503_does_not_count_on_a_peer_that_has_died_since_its_last_announcement():
+    fires(638, hanging().but(view=replace(TOGETHER, running=frozenset({A, B}))))
+
+
 def test_149_ends_a_shutdown_that_alone_waits_for_its_disk():
     fires(149, stopping(hanging(), 5), AbortBroker)
 
