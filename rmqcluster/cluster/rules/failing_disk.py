@@ -32,9 +32,13 @@ def fails_alone(o: Observation) -> bool:
     if not disk_unusable(o) or o.disk.marker is None:
         return False
     members = o.disk.marker.members
-    # A peer's last announcement outlives it, so one that this broker has lost does not count.
-    peers = {node: peer for node, peer in evidence.others(o).items() if o.view is None or node in o.view.running}
-    sound = [node for node, peer in peers.items() if node in members and _serves_on_sound_disk(peer)]
+    views = {
+        node: peer.view
+        for node, peer in evidence.others(o).items()
+        if node in members and _serves_on_sound_disk(peer) and peer.view is not None
+    }
+    # A peer's last announcement outlives it, so it counts only while the others see it running.
+    sound = [node for node in views if all(node in view.running for view in views.values())]
     return len(sound) >= evidence.majority_of(len(members))
 
 

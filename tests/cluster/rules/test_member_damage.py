@@ -113,7 +113,9 @@ def stopping(o, seconds, was_killed=False):
 
 
 def test_503_does_not_count_on_a_peer_that_has_died_since_its_last_announcement():
-    fires(638, hanging().but(view=replace(TOGETHER, running=frozenset({A, B}))))
+    witness = member(B, disk_health=SOUND, view=replace(TOGETHER, running=frozenset({A, B})))
+
+    fires(638, hanging().but(store=committed(witness, member(C, disk_health=SOUND))))
 
 
 def test_149_ends_a_shutdown_that_alone_waits_for_its_disk():
