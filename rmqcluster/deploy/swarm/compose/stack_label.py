@@ -110,17 +110,15 @@ def stands_for(recorded: Any, value: Any) -> bool:
 
 
 def differences(
-    service: Mapping[str, Any], deployed_label: str | None, secrets: Collection[str] = ()
+    service: Mapping[str, Any], label: str | None, secrets: Collection[str] = ()
 ) -> list[ServiceChange] | None:
     """Compare a service's wanted description with its label, and return what a deployment would change.
 
     Returns None if the label is missing or unreadable. Secret values are hidden in the result. So is any value that
     contains one of `secrets`, because the labels of earlier releases hold secrets in plain text.
     """
-    if deployed_label == label(service):  # the usual case, in each turn of a rollout
-        return []
     try:
-        deployed = parse_json(deployed_label or "")
+        deployed = parse_json(label or "")
     except ValueError:
         return None
     if isinstance(deployed, dict):
