@@ -141,9 +141,8 @@ COMPILED_PYTEST = $(PYTHON) -m compileall -q rmqcluster && env -u PYTHONDONTWRIT
 test-quick: tools ## the tests of a bare pytest, in parallel: no server, no root, about two minutes
 	@$(COMPILED_PYTEST) --exitfirst $(IN_PARALLEL) --numprocesses=3
 
-test: setup ## also the main paths on real servers (TESTS=tests/cluster/core for some; FULL=1 adds those marked ci; WITHOUT=tests/sim; RABBITMQ=)
-	@$(COMPILED_PYTEST) $(or $(TESTS),-m 'not slow$(if $(call is_on,$(FULL)),, and not ci)' --exitfirst --durations=15 $(IN_PARALLEL)) \
-		$(addprefix --ignore=,$(WITHOUT))
+test: setup ## also the main paths on real servers (TESTS=tests/cluster/core for some; FULL=1 adds those marked ci; RABBITMQ=)
+	@$(COMPILED_PYTEST) $(or $(TESTS),-m 'not slow$(if $(call is_on,$(FULL)),, and not ci)' --exitfirst --durations=15 $(IN_PARALLEL))
 
 test-slow: setup ## what make test FULL=1 leaves out: more schedules, and variants that take long and rarely break
 	@scripts/setup.sh storage
