@@ -166,7 +166,7 @@ def evaluator(session: Session, cookie: Secret, *, repeatable: bool = False) -> 
     That function raises CommandFailed. It is faster if the expressions are `repeatable`, but may then run one twice.
     Raises ConfigurationError if this machine does not have RabbitMQ's tools.
     """
-    remote = Remote(session.settings, os.environ, [cookie])
+    remote = Remote(session.settings, os.environ, [cookie], keeps_links=True)
     evaluate = remote.read if repeatable else remote.evaluate
     return lambda node, expression, seconds: evaluate(node, cookie, expression, seconds)
 

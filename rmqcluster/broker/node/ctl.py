@@ -152,10 +152,7 @@ class Ctl:
         if result.code != 0:
             raise CommandFailed(f"{description} on {node} failed (exit {result.code}): {_error_text(result)}")
         if result.dropped_bytes:
-            raise TooLarge(
-                f"{description} on {node} answered with {len(result.stdout) + result.dropped_bytes:,} bytes, and the "
-                f"limit is {len(result.stdout):,}. Delete the queues and bindings that are no longer needed"
-            )
+            raise too_large(f"{description} on {node}", len(result.stdout) + result.dropped_bytes, len(result.stdout))
         return result.out
 
     def eval_json(self, expression: str, *, deadline_seconds: float = EVAL_SECONDS, node: str = "") -> Any:
@@ -350,6 +347,14 @@ class Ctl:
         """
         expression = json_call(leftovers.REMOVE, as_json(list(things)))
         return leftovers.read(self.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS))
+
+
+def too_large(source: str, size_bytes: int, limit_bytes: int) -> TooLarge:
+    """Return the error for an answer from `source` that is over the limit."""
+    return TooLarge(
+        f"{source} answered with {size_bytes:,} bytes, and the limit is {limit_bytes:,}. "
+        "Delete the queues and bindings that are no longer needed"
+    )
 
 
 def _check_time_left(description: str, deadline_seconds: float) -> None:

@@ -47,7 +47,8 @@ class Relay:
     def __init__(self, settings: Settings, inherited: Mapping[str, str], cookie: Secret) -> None:
         scripts = find_scripts(inherited, settings.rabbitmq_dir)
         with ExitStack() as stack:
-            home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rmqcluster-")))
+            self._home = tempfile.TemporaryDirectory(prefix="rmqcluster-")
+            home = Path(stack.enter_context(self._home))
             write_cookie(home, cookie)
             self._output = stack.enter_context(tempfile.TemporaryFile())
             self._socket, far_end = socket.socketpair()
@@ -74,6 +75,10 @@ class Relay:
             )
         except OSError as error:
             raise ConfigurationError(f"erl cannot be started: {error.strerror}. Type this on a member") from error
+
+    def remove_cookie(self) -> None:
+        """Delete the cookie's file, which a killed command would leave. The VM has read it once a node answers."""
+        self._home.cleanup()
 
     def send(self, node: str, *parts: bytes | memoryview) -> None:
         """Send the parts as one packet."""

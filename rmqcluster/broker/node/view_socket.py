@@ -41,6 +41,7 @@ _KEY_BYTES = 32
 _HEADER = struct.Struct(f"!{_KEY_BYTES}sII")
 _CREDENTIALS = struct.Struct("iII")  # the process, user and group at the other end of a Unix socket
 _SERVE = function("node/serve_view")
+EVALUATE_TEXT = function("node/evaluate_text")
 
 
 class NotOpen(BrokerUnavailable):
@@ -91,7 +92,7 @@ class ViewSocket:
                 raise
         key_digest = base64.b64encode(hashlib.sha256(self._key).digest()).decode()
         try:
-            evaluate(json_call(_SERVE, as_json(str(self._path)), as_json(key_digest)))
+            evaluate(json_call(_SERVE, as_json(str(self._path)), as_json(key_digest), EVALUATE_TEXT))
             return self._check_open()
         except (CommandFailed, NotOpen) as error:
             self._may_open_at = self._monotonic() + OPEN_AGAIN_SECONDS

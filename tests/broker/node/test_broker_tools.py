@@ -129,10 +129,11 @@ def test_another_member_and_another_protocol_are_left_to_the_evaluator() -> None
 
 
 @pytest.mark.parametrize(
-    ("direct", "ran"), [(Completed(0, term(1)), [["call"]]), (Completed(-9, timed_out=True), [["call"], ["eval"]])]
+    ("direct", "ran"), [(Completed(0, term(1)), [["call"]]), (Completed(-9, timed_out=True), [["call"], ["VM"]])]
 )
 def test_a_command_starts_a_vm_only_to_read_a_slow_broker(monkeypatch, direct: Completed, ran: list[list[str]]) -> None:
-    tools, cookie = Tools({"call": direct, "eval": Completed(0, term(1))}), Secret("canary-cookie")
+    tools, cookie = Tools({"call": direct}), Secret("canary-cookie")
+    monkeypatch.setattr(remote.Remote, "evaluate", lambda *_: tools.ran.append(["VM"]) or 1)
     monkeypatch.setattr(remote, "Children", lambda: tools)
     monkeypatch.setattr(remote, "find_scripts", lambda *_: Scripts(Path("/opt"), "3.10.8"))
 

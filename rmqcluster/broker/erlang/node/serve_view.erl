@@ -1,6 +1,7 @@
 %% Starts a server on the Unix socket Path, through which the supervisor reads this broker. Returns once it listens.
 %% view_socket.py describes the requests and answers. KeyDigest is the SHA-256 of the key that callers need, in base64.
-fun(Path, KeyDigest) ->
+%% Evaluate is evaluate_text.erl.
+fun(Path, KeyDigest, Evaluate) ->
     _ = code:ensure_loaded(rabbit_db_cluster),
     ReadStatus = case erlang:function_exported(rabbit_db_cluster, cli_cluster_status, 0) of
         true -> fun() -> rabbit_db_cluster:cli_cluster_status() end;
@@ -27,26 +28,13 @@ fun(Path, KeyDigest) ->
                 || {nodes, Types} <- Status, {_, Nodes} <- Types, Node <- Nodes]})
     end,
 
-    %% The expression runs in another process, which goes on if its caller gives up: it may be loading or storing
-    %% something. Unlike exprs/2, exprs/3 does not lint it first.
-    Evaluate = fun(Text, TimeoutMs) ->
-        try
-            {ok, Tokens, _} = erl_scan:string(unicode:characters_to_list(Text)),
-            {ok, Expressions} = erl_parse:parse_exprs(Tokens),
-            {value, Value, _} = erpc:call(node(), erl_eval, exprs, [Expressions, [], none], TimeoutMs),
-            <<"+", Value/binary, "\n">>
-        catch _:Failure ->
-            unicode:characters_to_binary(io_lib:format("-~0tp~n", [Failure], [{chars_limit, 500}]))
-        end
-    end,
-
     Answer = fun(Socket) ->
         {ok, <<Key:32/binary, TimeoutMs:32, Size:32>>} = gen_tcp:recv(Socket, 40, 30000),
         true = base64:encode(crypto:hash(sha256, Key)) =:= KeyDigest,
         {ok, Timer} = timer:kill_after(TimeoutMs),
         case Size of
             0 -> SendView(Socket);
-            _ -> {ok, Text} = gen_tcp:recv(Socket, Size), gen_tcp:send(Socket, Evaluate(Text, TimeoutMs))
+            _ -> {ok, Text} = gen_tcp:recv(Socket, Size), gen_tcp:send(Socket, [Evaluate(Text, TimeoutMs, 500), $\n])
         end,
         gen_tcp:close(Socket),
         timer:cancel(Timer)

@@ -1,0 +1,14 @@
+%% Answers the packets of a relay until that ends. Each has a timeout in milliseconds, and an expression for Evaluate,
+%% which is evaluate_text.erl. evaluation.py is the other end. It needs whole reasons, to find the secrets in them.
+fun(Relay, Evaluate) ->
+    Monitor = monitor(process, Relay),
+    Serve = fun Again() ->
+        receive
+            {packet, <<TimeoutMs:32, Text/binary>>} ->
+                Relay ! {packet, Evaluate(Text, TimeoutMs, -1)},
+                Again();
+            {'DOWN', Monitor, _, _, _} -> ok
+        end
+    end,
+    Serve()
+end.
