@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -67,7 +68,13 @@ def monitor_account(demo: DemoState) -> Server:
 
 def trust(demo: DemoState) -> ssl.SSLContext | None:
     """Return the context of a client that trusts the demo's CA, or None if the demo has no TLS."""
-    return None if demo.tls is TlsMode.OFF else ssl.create_default_context(cafile=demo.tls_file("ca"))
+    return None if demo.tls is TlsMode.OFF else _trusting(demo.tls_file("ca").read_text())
+
+
+@cache
+def _trusting(ca: str) -> ssl.SSLContext:
+    """Building one for each poll would take processor time from what is measured."""
+    return ssl.create_default_context(cadata=ca)
 
 
 def management(demo: DemoState, one: NodeState) -> http.client.HTTPConnection:
