@@ -15,7 +15,7 @@ AT_ONCE = 10  # seeds that a process takes
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What is told of one seed or scene by the process that ran it."""
+    """The result of one seed or scene, as the process that ran it returns it."""
 
     case: int | str  # a seed, or the name of a scene
     failure: str

@@ -6,7 +6,8 @@ import pytest
 
 from rmqcluster.cluster.core.actions import AbortBroker, KillBroker, Leave
 from rmqcluster.cluster.core.disk import Damage, DiskHealth, DiskState, FileCheck
-from rmqcluster.cluster.core.model import BrokerPhase, Purpose
+from rmqcluster.cluster.core.model import BrokerPhase, Purpose, View
+from rmqcluster.cluster.rules import failing_disk
 from rmqcluster.cluster.rules.damage import diagnose
 from rmqcluster.cluster.rules.engine import decide
 from rmqcluster.cluster.rules.tables import MEMBER_RULES
@@ -116,6 +117,17 @@ def test_503_does_not_count_on_a_peer_that_has_died_since_its_last_announcement(
     witness = member(B, disk_health=SOUND, view=replace(TOGETHER, running=frozenset({A, B})))
 
     fires(638, hanging().but(store=committed(witness, member(C, disk_health=SOUND))))
+
+
+@pytest.mark.parametrize(("is_link_broken", "fails_alone"), [(False, True), (True, False)])
+def test_two_peers_of_five_that_do_not_see_each_other_are_not_counted_on(is_link_broken, fails_alone):
+    nodes = A, B, C, "rabbit@d", "rabbit@e"
+    unseen = {B: {C}, C: {B}} if is_link_broken else {}
+    views = {node: View(frozenset(nodes), frozenset(nodes) - unseen.get(node, set())) for node in nodes[1:]}
+    store = committed(*(member(node, disk_health=SOUND, view=view) for node, view in views.items()))
+    disk = replace(DATA, marker=replace(DATA.marker, members=nodes))
+
+    assert failing_disk.fails_alone(observe(disk, disk_health=HANGING, store=store)) is fails_alone
 
 
 def test_149_ends_a_shutdown_that_alone_waits_for_its_disk():
