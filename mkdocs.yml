@@ -1,6 +1,6 @@
 # `make docs` builds the site from docs/. It loads nothing from elsewhere but Mermaid, on the pages with diagrams.
 site_name: rmqcluster
-site_description: The missing operator for RabbitMQ on Docker Swarm, coordinated by Redis
+site_description: The missing operator for RabbitMQ on Docker Swarm and plain hosts, coordinated by Redis
 strict: true
 validation:
   omitted_files: warn

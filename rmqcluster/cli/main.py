@@ -13,6 +13,7 @@ from click.shell_completion import get_completion_class
 from rmqcluster import __version__
 from rmqcluster.base.commands import Here, Shell
 from rmqcluster.base.config.container_setup import container_setup
+from rmqcluster.base.suggestions import did_you_mean
 from rmqcluster.cli.forwarding import TYPED_KEY
 from rmqcluster.cli.healthcheck import check
 from rmqcluster.cli.in_containers import use_exec
@@ -50,6 +51,8 @@ class _Commands(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Refuse a choice of cluster that the command would ignore, and keep the arguments for `forwarding.py`."""
         if not context.resilient_parsing:
+            if args[0] not in MODULES and (suggestion := did_you_mean(args[0], MODULES.keys() - HIDDEN)):
+                context.fail(f"No such command {args[0]!r}{suggestion}")  # click suggests only loaded commands
             refuse_ignored(context, args)
         context.meta[TYPED_KEY] = tuple(args)
         return super().resolve_command(context, args)
@@ -84,7 +87,7 @@ def _summarise_subcommands(command: click.Command) -> None:
 @stack_option
 @click.version_option(__version__, prog_name="rmqcluster")
 def cli() -> None:
-    """The missing operator for RabbitMQ on Docker Swarm, coordinated by Redis.
+    """The missing operator for RabbitMQ on Docker Swarm and plain hosts, coordinated by Redis.
 
     A command acts on the demo with --demo, on a stack in its directory or with --stack, and otherwise on the cluster
     that the settings name. Each has its own --help.

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.suggestions import did_you_mean
 from rmqcluster.base.text import printable
 from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
 from rmqcluster.broker.admin.admin_api import explained
@@ -59,8 +60,9 @@ def vhost_access(session: Session, vhost: str) -> Iterator[VhostAccess]:
     Raises WrongArgument if there is no such virtual host.
     """
     admin = administrator(session)
-    if vhost not in (row["name"] for row in admin.rows("/api/vhosts?disable_stats=true&columns=name")):
-        raise WrongArgument(f"there is no virtual host {printable(vhost)}")
+    vhosts = [row["name"] for row in admin.rows("/api/vhosts?disable_stats=true&columns=name")]
+    if vhost not in vhosts:
+        raise WrongArgument(f"there is no virtual host {printable(vhost)}{did_you_mean(vhost, vhosts)}")
     user = f"{MOVER_ACCOUNT}{_now()}-{secrets.token_hex(4)}"
     password = Secret(secrets.token_urlsafe(32))
     account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": TAGS}

@@ -40,3 +40,11 @@ def test_there_is_no_group_for_a_kind_of_cluster(run: Run, line: str) -> None:
 
     assert (code, out) == (64, "")
     assert "No such command" in err
+
+
+@pytest.mark.parametrize(("line", "meant"), [("staus", "status"), ("--demo bakcup list", "backup"), ("pu", "up")])
+def test_a_mistyped_command_gets_a_suggestion(run: Run, line: str, meant: str) -> None:
+    code, out, err = run(*line.split())
+
+    assert (code, out) == (64, "")
+    assert err.endswith(f"Did you mean {meant}?\n")

@@ -29,8 +29,9 @@ _SHAPE_OPTIONS = (
         envvar="RABBITMQ",
         show_envvar=True,
         metavar="3.13|4.1|4.2|system|auto",
-        help="Run this RabbitMQ series from conda-forge. `system` is the installed RabbitMQ, and the default for a "
-        "new demo. `auto` keeps what an existing demo has, and otherwise takes 4.3 or 4.2 if possible.",
+        help="Run this RabbitMQ series from conda-forge; a plan downloads it too. `system` is the installed RabbitMQ, "
+        "and the default for a new demo. `auto` keeps what an existing demo has, and otherwise takes 4.3 or 4.2 if "
+        "possible.",
     ),
     click.option(
         "--tls",

@@ -111,6 +111,8 @@ class _Queues:
         if not rows:
             where = "any virtual host" if vhost is None else f"virtual host {printable(vhost)}"
             suggestion = did_you_mean(name, (key[1] for key in self.rows if vhost in (None, key[0])))
+            if vhost is not None and not suggestion:
+                suggestion = did_you_mean(vhost, (key[0] for key in self.rows if key[1] == name))
             advice = suggestion or f". See: {Command('queues')}"
             raise WrongArgument(f"there is no queue {printable(name)} in {where}{advice}")
         if len(rows) > 1:
