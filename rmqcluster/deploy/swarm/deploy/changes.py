@@ -70,8 +70,7 @@ def differences(
     """
     stack = prepared.largest
     directory = prepared.project.directory
-    label = service.labels.get(stack_file.RENDERED_LABEL)
-    raw_changes = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    raw_changes = prepared.changes(service)
     if raw_changes is not None:
         raw_changes += volume_edits.renamed(prepared, service)
     if raw_changes and service.name in MEMBERS and prepared.applications is not None:
@@ -105,8 +104,7 @@ def changed_applications(prepared: Prepared, service: Service) -> tuple[str, ...
     if prepared.applications is None:
         return ()
     stack = prepared.largest
-    label = service.labels.get(stack_file.RENDERED_LABEL)
-    raw_changes = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    raw_changes = prepared.changes(service)
     selected, _ = applications.separated(raw_changes or ())
     directory = prepared.project.directory
     return tuple(line for change in selected for line in _plan_lines(change, stack, directory, lambda _: None))
@@ -126,8 +124,7 @@ def changed_plugins(prepared: Prepared, service: Service, content: Callable[[str
     plugin_keys = {
         f"names.{key}" for key, config in stack["configs"].items() if project.directory / config.get("file", "") == file
     }
-    label = service.labels.get(stack_file.RENDERED_LABEL)
-    raw_changes = stack_file.differences(stack_file.described(stack, service.name), label, prepared.secret_values)
+    raw_changes = prepared.changes(service)
     old_config = next((old for key, old, _ in raw_changes or () if key in plugin_keys and isinstance(old, str)), None)
     return plugin_change(content(old_config), file.read_bytes()) if old_config else PluginChange()
 
@@ -152,9 +149,7 @@ def changed_secrets(prepared: Prepared, service: Service) -> tuple[str, ...]:
 
 def only_renews_certificates(prepared: Prepared, service: Service) -> bool:
     """Tell whether the service differs only in the content of its certificates and their keys."""
-    label = service.labels.get(stack_file.RENDERED_LABEL)
-    described = stack_file.described(prepared.largest, service.name)
-    raw_changes = stack_file.differences(described, label, prepared.secret_values)
+    raw_changes = prepared.changes(service)
     return bool(raw_changes) and all(
         key.startswith(("names.tls_", f"{TLS_STAGE}-", _PUBLIC)) and NOT_SET not in sides
         for key, *sides in raw_changes or ()

@@ -6,6 +6,7 @@ the TLS stage, and the limit of open files.
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 
@@ -18,6 +19,7 @@ from rmqcluster.base.timed_http import connect
 from rmqcluster.deploy import releases
 from rmqcluster.deploy.rollout.files import permitted_features
 from rmqcluster.deploy.swarm.compose import by_hand, stack_file
+from rmqcluster.deploy.swarm.compose.stack_label import ServiceChange
 from rmqcluster.deploy.swarm.deploy import backups, tls
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
@@ -55,6 +57,18 @@ class Prepared:
     version: str | None = None  # of RabbitMQ in the members' image
     labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # by service: labels that describe its image
     member_image: ImageFacts = field(default_factory=ImageFacts)
+    # By service and label. Each turn of a rollout asks several times for each service.
+    _changes: dict[tuple[str, str | None], list[ServiceChange] | None] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
+
+    def changes(self, service: Service) -> list[ServiceChange] | None:
+        """Return what a deployment would change in this service, or None if its label does not say what it has."""
+        label = service.labels.get(stack_file.RENDERED_LABEL)
+        if (service.name, label) not in self._changes:
+            wanted = stack_file.described(self.largest, service.name)
+            self._changes[service.name, label] = stack_file.differences(wanted, label, self.secret_values)
+        return copy(self._changes[service.name, label])
 
     @cached_property
     def largest(self) -> stack_file.Stack:

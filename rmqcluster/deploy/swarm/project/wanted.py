@@ -13,6 +13,7 @@ import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
@@ -79,7 +80,7 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
 SECRET_MIN = 6
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Project:
     """A directory with stack files, and the variables for them, from the environment or else from `.env`.
 
@@ -159,12 +160,12 @@ class Project:
     @property
     def has_redis(self) -> bool:
         """Whether the stack runs a Redis of its own."""
-        return REDIS_ROLE in map(stack_file.role, self._wired().stack["services"].values())
+        return REDIS_ROLE in map(stack_file.role, self._outline.stack["services"].values())
 
     @property
     def has_postgres(self) -> bool:
         """Whether the stack runs a PostgreSQL of its own."""
-        return POSTGRES_ROLE in map(stack_file.role, self._wired().stack["services"].values())
+        return POSTGRES_ROLE in map(stack_file.role, self._outline.stack["services"].values())
 
     def having(self, more: Mapping[str, str]) -> "Project":
         """Return a copy of the project with these variables added or replaced."""
@@ -183,14 +184,14 @@ class Project:
 
     def secret_variables(self) -> dict[str, str]:
         """Return the secrets that are made from variables, as key in the stack -> name of the variable."""
-        return self._wired().secrets
+        return dict(self._outline.secrets)
 
     def secrets(self) -> dict[str, str]:
         """Return the secrets that are made from variables, as name in Swarm -> value.
 
         Those that are made from files are left to `docker stack deploy`.
         """
-        wired = self._wired()
+        wired = self._outline
         return {wired.stack["secrets"][key]["name"]: self.variables[name] for key, name in wired.secrets.items()}
 
     def secret_values(self) -> set[str]:
@@ -332,6 +333,11 @@ class Project:
         with suppress(ConfigurationError):  # the validation of the files reports this later
             return written_in(file, read_bytes(file)) if file else ()
         return ()
+
+    @cached_property
+    def _outline(self) -> Wiring:
+        """`_wired`, for reading only. Its names of configs and secrets from files are outdated once those change."""
+        return self._wired()
 
     def _wired(self, count: int | None = None) -> Wiring:
         """Merge the stack files for `count` members, and apply the wiring for accounts, servers and workers.
