@@ -142,7 +142,7 @@ def test_a_late_reply_of_a_former_leader_leaves_no_client_stuck(side) -> None:
     assert was_stuck, "no attempt has provoked the fault, so the repair was not tested"
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @pytest.mark.timeout(600)
 @pytest.mark.proves("J1", "J2", "J3", "J4")
 def test_one_end_of_a_broken_link_yields_and_all_clients_are_served(side) -> None:

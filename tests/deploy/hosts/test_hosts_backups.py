@@ -277,6 +277,7 @@ def test_a_member_that_leaves_loses_the_service_and_its_points_can_still_be_read
             absent.list("points")
 
 
+@pytest.mark.release
 def test_the_points_move_with_their_member_even_if_that_command_was_killed(shop):
     shop.hosts["mq2"].write("/var/lib/rabbitmq/mnesia/rabbit@mq2/messages", "confirmed")
     shop.hosts["mq2"].write(point(shop), "a point")

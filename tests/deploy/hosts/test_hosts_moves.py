@@ -63,7 +63,7 @@ def test_the_member_and_its_redis_move_and_the_old_host_is_cleared(moving):
     assert not [path for top in ("/var", "/etc/rmqcluster") for path in old.path(top).rglob("*") if path.is_file()]
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_an_undone_edit_takes_the_newer_data_back(moving):
     moving.set(REDIS_ON="mq2")
     moving.deploy(REDIS, "mq1")
@@ -92,7 +92,7 @@ def test_a_failed_handover_starts_the_member_again_where_it_was(moving):
     assert MoveMark.read(moving.hosts["mq1"].path(DATA)) is None
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_a_complete_copy_that_still_has_its_mark_is_started(moving):
     old, new = (moving.hosts[name].path(DATA) for name in ("mq1", "mq4"))
     moving.change().platform.commit()
@@ -149,7 +149,7 @@ def without_validation(monkeypatch):
     monkeypatch.setattr(preflight, "validated", lambda *_, **__: RolloutPlan())
 
 
-@pytest.mark.ci
+@pytest.mark.release
 def test_the_only_member_moves_and_can_move_back(single):
     single.set(MEMBER_HOSTS="mq1=mq2")
     assert single.change().platform.moves.differences("mq1") == ["moves from mq1 to mq2, with all its data"]
