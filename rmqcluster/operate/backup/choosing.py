@@ -160,7 +160,7 @@ class _Chooser:
         rescue = max(reversed(incident), key=lambda rescue: rescue.messages)
         if rescue.backup is None:
             other = self._instead(self._last_with_messages(queues), queues)
-            raise refusal(f"{_what_happened(rescue)}, and no backup has those messages. {other}")
+            raise refusal(f"{_what_happened(rescue)}, and no backup that was found has those messages. {other}")
         lines = [f"{_what_happened(rescue)}. This is the last backup from before that."]
         if rescue.loss and (later := (rescue.loss.messages or 0) - rescue.messages) > 0:
             lines.append(f"note: at least {later:,} of those messages came after it, and cannot be restored")

@@ -28,15 +28,16 @@ class QueueChoice:
         """
         candidates = {queue for queue in queues if self.vhost in (None, queue[0])}
         where = place if self.vhost is None else f"virtual host {printable(self.vhost)} of {place}"
+        other_vhost = "" if candidates else did_you_mean(self.vhost or "", (vhost for vhost, _ in queues))
         for name in self.names:
             vhosts = tuple(sorted(printable(vhost) for vhost, candidate in candidates if candidate == name))
             if not vhosts:
-                suggestion = did_you_mean(name, (candidate for _, candidate in candidates))
+                suggestion = other_vhost or did_you_mean(name, (candidate for _, candidate in candidates))
                 raise WrongArgument(f"there is no queue {printable(name)} in {where}{suggestion}")
             if len(vhosts) > 1:
                 raise WrongArgument(f"{printable(name)} is in {listed(vhosts)}; add --vhost")
         if self.vhost is not None and not candidates:
-            raise WrongArgument(f"there is no queue in {where}")
+            raise WrongArgument(f"there is no queue in {where}{other_vhost}")
         return {queue for queue in candidates if not self.names or queue[1] in self.names}
 
 

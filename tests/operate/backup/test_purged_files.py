@@ -105,7 +105,7 @@ def test_consumed_messages_do_not_stand_in_for_purged_ones_that_were_never_saved
     code, said = run(*UNDO)
 
     assert (code, "orders" in queues.messages) == (1, False)
-    assert "no backup has those messages. For the 50 in kept/" in said
+    assert "no backup that was found has those messages. For the 50 in kept/" in said
 
 
 def test_a_queue_that_its_consumers_have_emptied_pins_nothing(run, queues, nights):

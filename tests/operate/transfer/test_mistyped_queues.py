@@ -1,10 +1,11 @@
-"""What `messages` suggests for a queue that it does not find."""
+"""What `messages` and `backup` suggest for a queue that they do not find."""
 
 from types import SimpleNamespace
 
 import pytest
 
 from rmqcluster.errors import WrongArgument
+from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.messages import requests
 
 QUEUES = [{"vhost": "/fog", "name": "dlq"}, {"vhost": "shop", "name": "orders"}]
@@ -28,3 +29,9 @@ def test_only_what_exists_there_is_suggested(name, vhost, advice):
         requests._Queues(api).find(name, vhost)
 
     assert str(refusal.value).endswith(advice)
+
+
+@pytest.mark.parametrize("names", [(), ("dlq",)])
+def test_a_backup_suggests_the_virtual_host(names):
+    with pytest.raises(WrongArgument, match=r"in virtual host fog of this cluster\. Did you mean /fog\?"):
+        QueueChoice(names, "fog").among([(row["vhost"], row["name"]) for row in QUEUES], "this cluster")
