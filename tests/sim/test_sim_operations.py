@@ -5,6 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from rmqcluster.cluster.core.actions import StartOperation
+from rmqcluster.cluster.core.model import BrokerPhase
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.errors import CommandFailed
 from tests.sim import judge
@@ -222,3 +223,19 @@ def test_a_request_that_no_member_can_begin_is_withdrawn(why: str, seconds: floa
 
     run_until(world, lambda: world.state.operation is None, seconds)
     assert world.checker.acts.counts == acts_before
+
+
+def test_a_broker_that_shuts_down_keeps_other_operations_out_of_an_emptied_redis(monkeypatch) -> None:
+    world = running_cluster(heartbeat_seconds=1.0)
+    process = world.processes[world.names[0]]
+    monkeypatch.setattr(process.broker, "_gone", lambda: None)  # its shutdown takes long
+    process.agent.request_stop()
+    process.loop.wake()
+    run_until(world, lambda: process.broker.phase is BrokerPhase.STOPPING)
+    run(world, 0.5)
+
+    world.flush()
+    run(world, 3.0)
+
+    assert process.broker.phase is BrokerPhase.STOPPING
+    assert (world.state.operation.kind, world.state.operation.subject) == (OperationKind.STOP, process.node)

@@ -274,7 +274,7 @@ def held_operation(o: Observation, before: Held | None, left_open: str = "") -> 
     """Return the operation whose record this member would restore, with its deadline, or None.
 
     That is an operation which it is carrying out, which it has left open (`left_open` is its id), or for which its
-    broker is booting. `before` is what it held until now.
+    broker boots or stops. `before` is what it held until now.
     """
     own_join = evidence.operation_on_me(o, *JOINS)
     is_starting = o.broker.phase is BrokerPhase.STARTING
@@ -289,7 +289,8 @@ def held_operation(o: Observation, before: Held | None, left_open: str = "") -> 
     if o.busy is not None or before[0].id == left_open:
         return before
     boots_for_it = is_starting and before[0].subject == o.me and before[0].kind in (*JOINS, OperationKind.RECOVER)
-    return before if boots_for_it else None
+    stops_for_it = before[0].kind is OperationKind.STOP and (o.stop_prepared or o.stop_signalled)
+    return before if boots_for_it or stops_for_it else None
 
 
 # What this member records on its disk
