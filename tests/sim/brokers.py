@@ -157,7 +157,8 @@ class SimBroker:
         elif boot.purpose is Purpose.JOIN:
             if boot.cluster_id in self.world.checker.committed and self.process.agent.memory.seen_cluster_id:
                 self._act = self.world.checker.acts.begin(self.process, "join", self.name)
-            self._later(quick, self._discover)
+            # One that joins by command has no peer in its configuration, and so boots alone.
+            self._later(quick, self._create_alone if self.world.options.by_command else self._discover)
         else:
             self._later(quick, self._create_alone)
 

@@ -43,6 +43,8 @@ class SimCommands:
 
     def join(self, target: str) -> None:
         self._process.step("commands.join")
+        if (db := self._process.disk.db) is not None and db.listed() != {self._process.node}:  # as in `Ctl.join`
+            raise CommandFailed("it already lists other members (simulated)")
         self._process.block(self._world.random.uniform(0.5, 2.0))
         if not self._process.broker.join_now(target):
             raise CommandFailed(f"{target} does not run (simulated)")

@@ -87,7 +87,11 @@ def lose_majority(world: World) -> None:
     converge(world)
 
 
-def run_seed(seed: int, plant: Plant = NOTHING, tracing: bool = False) -> Result:
+def options_of(seed: int) -> Options:
     if seed in COPYING_SEEDS:
-        return run_world(seed, draw_copying(seed), plant, tracing)
-    return run_world(seed, draw_limping(seed) if seed in LIMPING_SEEDS else draw(seed), plant, tracing)
+        return draw_copying(seed)
+    return draw_limping(seed) if seed in LIMPING_SEEDS else draw(seed)
+
+
+def run_seed(seed: int, plant: Plant = NOTHING, tracing: bool = False) -> Result:
+    return run_world(seed, options_of(seed), plant, tracing)

@@ -1,8 +1,10 @@
 """Four hundred fault schedules over founding, joining, restart and stop: nothing wrong happens, and it ends well."""
 
+from dataclasses import replace
+
 import pytest
 
-from tests.sim.run import run_seed
+from tests.sim.run import Result, options_of, run_seed, run_world
 from tests.support.common import slow_after
 
 BLOCK = 25
@@ -10,6 +12,11 @@ FIRST_SEEDS = [
     *slow_after(1, range(0, 100, BLOCK)),
     *(pytest.param(n, marks=pytest.mark.slow) for n in range(100, 400, BLOCK)),
 ]
+
+
+def by_discovery(seed: int) -> Result:
+    """Replay the seed with the default way to join. Some draw the other, which would lead into another scene."""
+    return run_world(seed, replace(options_of(seed), by_command=False), tracing=True)
 
 
 @pytest.mark.ci
@@ -98,7 +105,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
 )
 def test_a_rare_schedule_that_once_never_ended(seed: int, ways_out: tuple[str, str]) -> None:
     """The trace has to show the way out, or the seed no longer leads into that scene."""
-    result = run_seed(seed, tracing=True)
+    result = by_discovery(seed)
 
     assert not result.failure, result
     assert any(all(words in line for words in ways_out) for line in result.lines), result
@@ -182,7 +189,7 @@ def test_leaders_are_spread_beside_a_member_whose_bad_link_is_hidden_by_a_comple
 
 
 def test_mnesia_loads_its_tables_beside_a_joiner_that_died_before_it_saw_a_majority() -> None:
-    result = run_seed(5303883, tracing=True)
+    result = by_discovery(5303883)
 
     assert not result.failure, result
     assert any("n3#7" in line and "[370]" in line for line in result.lines), result

@@ -103,6 +103,11 @@ def joins_by_command(o: Observation) -> bool:
     return o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN and target_known(o)
 
 
+def alone_until_joined(o: Observation) -> bool:
+    """Tell whether the broker is alone because it joins by command. That does not show that its data is worthless."""
+    return o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN and stands_alone(o)
+
+
 def busy(o: Observation) -> bool:
     """Tell whether a long action of this supervisor is running."""
     return o.busy is not None

@@ -270,7 +270,13 @@ class Executor:
         self._record("report", act.text, decision.rule)
 
     def _join_by_command(self, act: actions.JoinByCommand, observation: Observation, decision: Decision) -> None:
-        self._long("join", lambda: self._commands.join(act.target), decision)
+        def join() -> None:
+            try:
+                self._commands.join(act.target)
+            finally:  # One that has timed out may have joined too.
+                self._memory.joined_at = self._clock.monotonic()
+
+        self._long("join", join, decision)
 
     def _provision(self, act: actions.Provision, observation: Observation, decision: Decision) -> None:
         """Create the accounts and apply the definitions, unless the lease has changed since the observation."""

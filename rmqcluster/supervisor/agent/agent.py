@@ -221,7 +221,7 @@ class Agent:
             disk,
             broker,
             parts.worker.reading(),
-            parts.prober.answers(broker.since),
+            parts.prober.answers(max(broker.since, self.memory.joined_at)),
             busy,
         )
 

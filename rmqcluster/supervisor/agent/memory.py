@@ -36,6 +36,7 @@ from rmqcluster.cluster.rules.damage import diagnose
 from rmqcluster.cluster.rules.failing_disk import fails_alone
 from rmqcluster.cluster.rules.founding import remembered
 from rmqcluster.cluster.rules.frozen import broker_frozen
+from rmqcluster.cluster.rules.joining import alone_until_joined
 from rmqcluster.cluster.rules.lost_disks import was_never_committed
 from rmqcluster.cluster.rules.partition import side_looks_smaller
 from rmqcluster.supervisor.agent.prober import GAP_SECONDS, ProbeAnswers
@@ -67,6 +68,7 @@ class Memory:
     owner_moves: int = 0  # how many of its heartbeats we have seen
     was_registered: bool = False  # our last announcement also registered this member
     strayed: bool = False  # the broker was seen running outside the cluster that it was to join
+    joined_at: float = 0.0  # when a join by command last ended; the broker's earlier views are outdated
     founding: Founding = field(default_factory=Founding)
     contents: BrokerContents | None = None  # what the founding broker held when it was last inspected
     lease_since: float | None = None  # since when this instance has held the lease
@@ -451,7 +453,7 @@ def _conclude(memory: Memory, observation: Observation) -> Observation:
     )
     memory.fails_alone_since = (memory.fails_alone_since or observation.now) if fails_alone(observation) else None
     memory.unchecked_since = (memory.unchecked_since or observation.now) if observation.files is None else None
-    if evidence.strayed(observation):
+    if evidence.strayed(observation) and not alone_until_joined(observation):
         memory.strayed = True
     elif evidence.stage(observation) is model.Stage.MEMBER:
         memory.strayed = False
