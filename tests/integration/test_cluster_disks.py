@@ -63,7 +63,7 @@ def test_b2_a_wiped_master_is_replaced_by_itself(formed: Cluster) -> None:
     assert any("replace" in text for text in formed.history("operation"))
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @pytest.mark.proves("R2", "R3")
 def test_b19_a_member_without_its_log_is_rebuilt_by_itself(formed: Cluster) -> None:
     """B19: RabbitMQ would boot and vote. The old data is kept, and no confirmed message is lost."""

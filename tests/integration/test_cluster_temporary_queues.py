@@ -63,7 +63,7 @@ def delete(channel):
         channel.exchange_delete(name)
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @pytest.mark.proves("C2")
 def test_default_clients_work_while_a_member_is_away(members, tmp_path):
     servers = members.servers(user="app1", secret="application", vhost="app1")

@@ -29,6 +29,7 @@ def outcomes(world, operation):
     return [kind for kind in kinds if kind in ("done", "failed", "refused")]
 
 
+@pytest.mark.release
 def test_a_copy_of_an_hour_is_one_operation_that_ends_with_it():
     world, replacement = healing(3600.0)
     for name in LARGE_QUEUES:

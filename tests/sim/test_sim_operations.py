@@ -95,7 +95,7 @@ def steps_of(begin: Callable[[World], None]) -> list[int]:
     return steps
 
 
-@pytest.mark.ci
+@pytest.mark.release
 @pytest.mark.parametrize("begin", [interrupted_replace, interrupted_forget], ids=["replace", "forget"])
 def test_executor_killed_at_each_step(begin: Callable[[World], None]) -> None:
     """Whoever carries out a replacement or a forget dies at any step of it: it ends well all the same (B10, S5)."""

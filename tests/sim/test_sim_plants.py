@@ -114,6 +114,7 @@ def test_planted_bug_is_caught(plant: Plant) -> None:
     assert caught is not None, f"{plant.name} was not noticed in {FOUND_WITHIN[plant]} seeds"
 
 
+@pytest.mark.release
 @BY_NAME
 def test_planted_bug_is_caught_where_it_shows(schedule: Schedule) -> None:
     """A bug that only some schedule brings to light breaks the promise that it is about."""
@@ -151,6 +152,7 @@ def amnesiac_votes(seed: int, plant: Plant) -> Violation | None:
     return None
 
 
+@pytest.mark.release
 def test_amnesiac_voter_loses_messages() -> None:
     """A wiped member that votes under its old name loses confirmed messages; held, or in order, it does not (S8)."""
     found = [failure for seed in range(4) if (failure := amnesiac_votes(seed, p.AMNESIAC))]

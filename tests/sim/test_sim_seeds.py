@@ -28,6 +28,7 @@ def test_no_schedule_breaks_a_promise(first: int) -> None:
     assert not failed, "\n".join(f"{r}\n  replay: python -m tests.sim --seed {r.seed}" for r in failed)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("seed", "ways_out"),
     [

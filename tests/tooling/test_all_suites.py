@@ -16,7 +16,7 @@ from tests.suites.catalog import Case
 from tests.suites.results import Checkout, Result, Results, wall_seconds
 from tests.support.common import wait_until
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 TESTS = Path(__file__).parents[1]
 SECONDS = 120.0

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.common import PATIENCE_SECONDS
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 TESTS = Path(__file__).parents[1]
 SOURCE = """

@@ -15,7 +15,7 @@ import pytest
 
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.release
 
 ROOT = Path(__file__).parents[2]
 IN_PARALLEL = re.search(r"^IN_PARALLEL := (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1].split()
@@ -91,7 +91,7 @@ def test_a_failure_ends_the_run_and_every_worker_cleans_up(tmp_path):
         assert all_have(tmp_path, "cleaned")
 
 
-@pytest.mark.parametrize("send", [os.killpg, pytest.param(os.kill, marks=pytest.mark.slow)], ids=["ctrl-c", "kill"])
+@pytest.mark.parametrize("send", [os.killpg, os.kill], ids=["ctrl-c", "kill"])
 def test_an_interruption_lets_every_worker_clean_up(tmp_path, send):
     """The clean-up outlasts the five seconds after which xdist would interrupt it, and leave brokers running."""
     with running(tmp_path, LONG_FILE % 6, "--numprocesses=2") as run:

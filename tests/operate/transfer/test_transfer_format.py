@@ -228,11 +228,11 @@ def test_every_type_that_rabbitmq_parses_is_known_and_another_is_named():
         message_line(RawMessage(b"", b"", join_properties({"headers": b"\3oddZ\0"}), b""))
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("cap", "size", "words"),
     [(1000, 900, "longer than 700 MiB"), (300, 900, "longer than 700 MiB"), (300, 200, "not enough memory")],
 )
+@pytest.mark.release
 def test_a_huge_line_is_refused_under_a_memory_cap(tmp_path, cap, size, words):
     path = tmp_path / "sparse.jsonl"
     path.write_bytes(FIRST)
