@@ -4,6 +4,7 @@ import ast
 import os
 import re
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -43,6 +44,20 @@ def test_no_fun_has_a_comment_after_code():
     """It compiles, but a fun travels as one line, and the comment would swallow the rest."""
     assert FUNS
     assert [path for path in FUNS if "%" in re.sub(r'"(\\.|[^"\\])*"', "", erlang.function_in(path))] == []
+
+
+@pytest.mark.erlang
+def test_no_fun_receives_with_a_guard_or_a_binary_pattern(tmp_path):
+    """The interpreter may load a module for those, and a `receive` inside a `receive` corrupts the VM's heap."""
+    planted = {"guard": "M when is_atom(M) -> M", "binary": "{a, <<_>>} -> 1 after 0 -> 2", "body": "M -> <<_>> = M"}
+    for name, clause in planted.items():
+        (tmp_path / name).write_text(f"fun() -> receive {clause} end end.")
+    program = f"{erlang.function_in(Path(__file__).with_name('unsafe_receives.erl'))}()."
+    files = [*FUNS, *(tmp_path / name for name in planted)]
+
+    printed = subprocess.check_output(["erl", "-noshell", "-eval", program, "-extra", *files], text=True, cwd=tmp_path)
+
+    assert printed.splitlines() == [str(tmp_path / "guard"), str(tmp_path / "binary")]
 
 
 def test_an_unlisted_call_and_a_stale_entry_are_both_problems():

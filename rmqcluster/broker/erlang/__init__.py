@@ -3,6 +3,9 @@
 A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps (`modules.py`). Every other file holds
 one `fun`, which is interpreted rather than loaded. It gets its values, and the funs of other files, as arguments. Names
 from the cluster are passed as encoded JSON (`as_json`), so the name of a queue or node can never become code.
+
+An interpreted `receive` must have no guard and no binary pattern. The interpreter may load a module to match those,
+which receives too, and that corrupts the heap and crashes the VM.
 """
 
 import base64

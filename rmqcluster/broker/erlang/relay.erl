@@ -33,7 +33,8 @@ fun() ->
     end,
     Route = fun Next(Servers) ->
         receive
-            {Port, {data, <<Size, To:Size/binary, Packet/binary>>}} ->
+            {Port, {data, Addressed}} ->
+                <<Size, To:Size/binary, Packet/binary>> = Addressed,
                 case Servers of
                     #{To := Server} -> Server ! {incoming, Packet}, Next(Servers);
                     _ -> Next(Servers#{To => spawn(fun() -> Serve(To, Packet) end)})

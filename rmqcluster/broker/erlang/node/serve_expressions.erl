@@ -4,7 +4,8 @@ fun(Relay, Evaluate) ->
     Monitor = monitor(process, Relay),
     Serve = fun Again() ->
         receive
-            {packet, <<TimeoutMs:32, Text/binary>>} ->
+            {packet, Packet} ->
+                <<TimeoutMs:32, Text/binary>> = Packet,
                 Relay ! {packet, Evaluate(Text, TimeoutMs, -1)},
                 Again();
             {'DOWN', Monitor, _, _, _} -> ok
