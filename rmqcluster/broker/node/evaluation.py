@@ -17,7 +17,9 @@ from rmqcluster.broker.node.relay import Relay
 from rmqcluster.broker.node.view_socket import CLEAN_UP_SECONDS, EVALUATE_TEXT, VALUE_BYTES_MAX
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
 
-IDLE_SECONDS = 3.0  # how long a VM is kept unused; it takes about 50 MiB, perhaps from a member's container
+# A kept VM takes about 50 MiB, perhaps from a member's container.
+IDLE_SECONDS = 3.0
+IDLE_MAX = 3
 PING_SECONDS = 0.5
 _SERVE = f"{called(function('node/serve_expressions'), 'Relay', EVALUATE_TEXT)}.".encode()
 _PING = 'base64:encode("true").'
@@ -49,7 +51,6 @@ class Evaluator:
             raise CommandFailed(f"{self._node} failed: {error}") from error
         if packet is None:
             raise CommandFailed(f"{self._node} did not end within {seconds:.0f} s", timed_out=True)
-        self._relay.remove_cookie()
         if len(packet.data) > VALUE_BYTES_MAX:
             raise too_large(self._node, len(packet.data), VALUE_BYTES_MAX)
         answer = bytes(packet.data)
@@ -75,10 +76,13 @@ class IdleEvaluators:
         self._idle: dict[Evaluator, tuple[Hashable, threading.Timer]] = {}
 
     def keep(self, key: Hashable, evaluator: Evaluator) -> None:
+        """Keep it under `key`, or close it if IDLE_MAX others are kept."""
         timer = threading.Timer(IDLE_SECONDS, self._close, [evaluator])
         timer.daemon = True
         self._idle[evaluator] = key, timer
         timer.start()
+        if len(self._idle) > IDLE_MAX:
+            self._close(evaluator)
 
     def take(self, key: Hashable) -> Evaluator | None:
         """Return one that was kept under `key`, and whose broker has just answered.

@@ -47,8 +47,8 @@ class Relay:
     def __init__(self, settings: Settings, inherited: Mapping[str, str], cookie: Secret) -> None:
         scripts = find_scripts(inherited, settings.rabbitmq_dir)
         with ExitStack() as stack:
-            self._home = tempfile.TemporaryDirectory(prefix="rmqcluster-")
-            home = Path(stack.enter_context(self._home))
+            self._cookie_home = stack.enter_context(ExitStack())
+            home = Path(self._cookie_home.enter_context(tempfile.TemporaryDirectory(prefix="rmqcluster-")))
             write_cookie(home, cookie)
             self._output = stack.enter_context(tempfile.TemporaryFile())
             self._socket, far_end = socket.socketpair()
@@ -76,10 +76,6 @@ class Relay:
         except OSError as error:
             raise ConfigurationError(f"erl cannot be started: {error.strerror}. Type this on a member") from error
 
-    def remove_cookie(self) -> None:
-        """Delete the cookie's file, which a killed command would leave. The VM has read it once a node answers."""
-        self._home.cleanup()
-
     def send(self, node: str, *parts: bytes | memoryview) -> None:
         """Send the parts as one packet."""
         name = node.encode()
@@ -98,7 +94,11 @@ class Relay:
             return None
         packet = self._read(_LENGTH.unpack(self._read(_LENGTH.size))[0])
         end = 1 + packet[0]
-        return Packet(str(packet[1:end], "utf-8"), packet[end + 1 :], is_last=bool(packet[end]))
+        is_last = bool(packet[end])
+        if not is_last:
+            # A node has answered, so the VM has read the cookie. A killed command would leave its file behind.
+            self._cookie_home.close()
+        return Packet(str(packet[1:end], "utf-8"), packet[end + 1 :], is_last)
 
     def _read(self, size: int) -> memoryview:
         data = memoryview(bytearray(size))

@@ -5,7 +5,7 @@ import signal
 import subprocess
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 
 import pytest
@@ -13,6 +13,7 @@ import pytest
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.erlang import SMALL_VM
 from rmqcluster.broker.node import evaluation
+from rmqcluster.broker.node.relay import Relay
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.deploy.demo.tcp_ports import free_ports
 from rmqcluster.errors import CommandFailed, TooLarge
@@ -75,6 +76,24 @@ def test_an_idle_vm_ends(broker, evaluate, monkeypatch):
     evaluate(CALLER)
 
     wait_until(lambda: evaluate(CALLERS, keeps_links=False) == 1, PATIENCE_SECONDS, "only this caller is linked")
+
+
+def test_only_a_few_vms_are_kept(broker, evaluate, monkeypatch):
+    monkeypatch.setattr(evaluation, "IDLE_MAX", 1)
+    all_have_called = f'(fun Wait() -> case {CALLERS} of "3" -> ok; _ -> timer:sleep(20), Wait() end end)()'
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(evaluate, [f'{all_have_called}, timer:sleep(500), "1"'] * 3))
+
+    wait_until(lambda: evaluate(CALLERS, keeps_links=False) == 2, PATIENCE_SECONDS / 2, "one VM is kept")
+
+
+def test_a_relay_removes_its_cookie_once_a_node_has_answered(settings, broker, tmp_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    with closing(Relay(settings, os.environ, COOKIE)) as relay:
+        relay.send(NODE, b'Relay ! {packet, <<"here">>}.')
+
+        assert bytes(relay.receive(PATIENCE_SECONDS).data) == b"here"
+        assert list(tmp_path.iterdir()) == []
 
 
 def test_threads_get_their_own_answers(broker, evaluate):
