@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from rmqcluster.base.commands import Command
+from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import printable
 from rmqcluster.broker.http import ApiClosed, ManagementClient, StatusError, api_path
 from rmqcluster.cluster.core.queues.held import held_back
@@ -28,20 +29,25 @@ def chosen(entries: list[Entry], names: Collection[str], vhost: str | None) -> l
     Raises WrongArgument if a name fits no queue or several, or if the virtual host has no queue.
     """
     candidates = [entry for entry in entries if vhost in (None, entry["vhost"])]
-    where = "" if vhost is None else f" in the virtual host {printable(vhost)}"
     for name in names:
         vhosts = sorted(printable(entry["vhost"]) for entry in candidates if entry["name"] == name)
         if not vhosts:
-            raise WrongArgument(
-                f"there is no queue {printable(name)}{where}. Nothing was purged. See: {Command('queues')}"
-            )
+            raise _no_queue(entries, name, vhost)
         if len(vhosts) > 1:
             raise WrongArgument(
                 f"{', '.join(vhosts)} each have a queue {printable(name)}. Nothing was purged. Choose one with --vhost"
             )
-    if where and not candidates:
-        raise WrongArgument(f"there is no queue{where}. Nothing was purged. See: {Command('queues')}")
+    if vhost is not None and not candidates:
+        raise _no_queue(entries, None, vhost)
     return [entry for entry in candidates if not names or entry["name"] in names]
+
+
+def _no_queue(entries: list[Entry], name: str | None, vhost: str | None) -> WrongArgument:
+    queue = "queue" if name is None else f"queue {printable(name)}"
+    where = "" if vhost is None else f" in the virtual host {printable(vhost)}"
+    suggestion = queue_suggestion(name, vhost, [(entry["vhost"], entry["name"]) for entry in entries])
+    advice = suggestion or f". See: {Command('queues')}"
+    return WrongArgument(f"there is no {queue}{where}. Nothing was purged{advice}")
 
 
 def planned(row: Mapping[str, Any]) -> Entry:

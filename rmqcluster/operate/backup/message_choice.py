@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
-from rmqcluster.base.suggestions import did_you_mean
+from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import listed, printable
 from rmqcluster.errors import WrongArgument
 from rmqcluster.operate.backup.contents import QueueName
@@ -28,16 +28,15 @@ class QueueChoice:
         """
         candidates = {queue for queue in queues if self.vhost in (None, queue[0])}
         where = place if self.vhost is None else f"virtual host {printable(self.vhost)} of {place}"
-        other_vhost = "" if candidates else did_you_mean(self.vhost or "", (vhost for vhost, _ in queues))
         for name in self.names:
             vhosts = tuple(sorted(printable(vhost) for vhost, candidate in candidates if candidate == name))
             if not vhosts:
-                suggestion = other_vhost or did_you_mean(name, (candidate for _, candidate in candidates))
+                suggestion = queue_suggestion(name, self.vhost, queues)
                 raise WrongArgument(f"there is no queue {printable(name)} in {where}{suggestion}")
             if len(vhosts) > 1:
                 raise WrongArgument(f"{printable(name)} is in {listed(vhosts)}; add --vhost")
         if self.vhost is not None and not candidates:
-            raise WrongArgument(f"there is no queue in {where}{other_vhost}")
+            raise WrongArgument(f"there is no queue in {where}{queue_suggestion(None, self.vhost, queues)}")
         return {queue for queue in candidates if not self.names or queue[1] in self.names}
 
 

@@ -63,7 +63,7 @@ class PointList:
     def queues(self, choice: QueueChoice) -> dict[ListedPoint, list[SavedQueue]]:
         """Return what each point has of the chosen queues. One without messages, or a damaged one, is left out.
 
-        Raises WrongArgument if the points have queues, but none with one of the chosen names.
+        Raises WrongArgument if the points have queues, but none with one of the chosen names, or in the chosen vhost.
         """
         seen: set[QueueName] = set()
 
@@ -74,7 +74,9 @@ class PointList:
         histories = {
             repository: repository.queue_history(is_chosen, listing) for repository, listing in self.listings.items()
         }
-        if seen and (unknown := {*choice.names} - {name for _, name in seen}):
+        known = {name for vhost, name in seen if choice.vhost in (None, vhost)}
+        unknown = {*choice.names} - known
+        if seen and (unknown or not known):
             QueueChoice(tuple(sorted(unknown)), choice.vhost).among(seen, "the restore points")
         return {
             point: histories[point.repository][point.summary.number]

@@ -46,7 +46,8 @@ def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
     if facts.is_too_old:
         return decide(facts)
     if selection.vhost is not None and not facts.vhosts:
-        raise WrongArgument(f"there is no vhost {printable(selection.vhost)}")
+        suggestion = did_you_mean(selection.vhost, (vhost.name for vhost in read_facts(session, None).vhosts))
+        raise WrongArgument(f"there is no vhost {printable(selection.vhost)}{suggestion}")
     queues_by_name = _by_name(facts)
     wanted = [_wanted(queues_by_name, selection, name) for name in selection.names]
     plan = decide(facts, wanted, all_in=() if wanted else [vhost.name for vhost in facts.vhosts])

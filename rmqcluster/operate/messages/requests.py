@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.base.commands import Command, ToolCommand, shell_word
 from rmqcluster.base.retry import Retry
-from rmqcluster.base.suggestions import did_you_mean
+from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import printable
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
@@ -110,10 +110,7 @@ class _Queues:
         rows = [row for key, row in self.rows.items() if key[1] == name and vhost in (None, key[0])]
         if not rows:
             where = "any virtual host" if vhost is None else f"virtual host {printable(vhost)}"
-            suggestion = did_you_mean(name, (key[1] for key in self.rows if vhost in (None, key[0])))
-            if vhost is not None and not suggestion:
-                suggestion = did_you_mean(vhost, (key[0] for key in self.rows if key[1] == name))
-            advice = suggestion or f". See: {Command('queues')}"
+            advice = queue_suggestion(name, vhost, self.rows) or f". See: {Command('queues')}"
             raise WrongArgument(f"there is no queue {printable(name)} in {where}{advice}")
         if len(rows) > 1:
             raise WrongArgument(f"{printable(name)} is in {named([row['vhost'] for row in rows])}; add --vhost")

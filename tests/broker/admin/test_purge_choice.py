@@ -29,3 +29,12 @@ def test_only_the_named_queues_are_taken(names, vhost, taken):
 def test_a_doubtful_choice_purges_nothing(names, vhost, words):
     with pytest.raises(WrongArgument, match=words):
         chosen(QUEUES, names, vhost)
+
+
+@pytest.mark.parametrize(
+    ("names", "vhost", "meant"),
+    [(("order",), None, "orders"), (("orders",), "fog", "--vhost /fog"), ((), "fog", "--vhost /fog")],
+)
+def test_a_mistyped_name_gets_a_suggestion(names, vhost, meant):
+    with pytest.raises(WrongArgument, match=rf"Nothing was purged\. Did you mean {meant}\?"):
+        chosen([{"vhost": "/fog", "name": "orders"}], names, vhost)

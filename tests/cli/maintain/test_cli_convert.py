@@ -86,6 +86,13 @@ def test_these_change_nothing(brokers, capsys, words, code, said):
     assert brokers.plans == []
 
 
+def test_a_mistyped_vhost_gets_a_suggestion(brokers, capsys):
+    brokers.queues = {**brokers.queues, "/fog": []}
+
+    assert run(["convert", "--all", "--vhost", "fog"]) == 64
+    assert "no vhost fog. Did you mean /fog?" in capsys.readouterr().err
+
+
 def test_arguments_are_set_and_removed(brokers):
     changes = "--unset x-max-length --set x-message-ttl=5 --set x-dead-letter-exchange=7 --set x-overflow=drop-head"
     assert run(["convert", "orders", "--yes", *changes.split()]) == 0

@@ -16,7 +16,7 @@ QUEUES = [{"vhost": "/fog", "name": "dlq"}, {"vhost": "shop", "name": "orders"}]
     [
         ("dql", None, "Did you mean dlq?"),
         ("order", "shop", "Did you mean orders?"),
-        ("dlq", "fog", "Did you mean /fog?"),
+        ("dlq", "fog", "Did you mean --vhost /fog?"),
         ("orders", "fog", "queues"),
         ("dql", "shop", "queues"),
         ("", None, "queues"),
@@ -33,5 +33,5 @@ def test_only_what_exists_there_is_suggested(name, vhost, advice):
 
 @pytest.mark.parametrize("names", [(), ("dlq",)])
 def test_a_backup_suggests_the_virtual_host(names):
-    with pytest.raises(WrongArgument, match=r"in virtual host fog of this cluster\. Did you mean /fog\?"):
+    with pytest.raises(WrongArgument, match=r"in virtual host fog of this cluster\. Did you mean --vhost /fog\?"):
         QueueChoice(names, "fog").among([(row["vhost"], row["name"]) for row in QUEUES], "this cluster")

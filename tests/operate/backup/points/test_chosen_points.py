@@ -158,6 +158,7 @@ def test_a_point_is_restored_only_with_consent_and_adds_only_after_a_loss(run, q
         ("--queue orders --queue mails", 1, "one queue at a time"),
         ("--queue typo", ExitCode.USAGE, "no queue typo"),
         ("--queue order", ExitCode.USAGE, "Did you mean orders?"),
+        ("--queue orders --vhost fog", ExitCode.USAGE, "Did you mean --vhost /fog?"),
         ("--at noon", ExitCode.USAGE, "is not a time"),
         ("b.zip --at 10:30", ExitCode.USAGE, "take no FILE"),
     ],
