@@ -92,20 +92,24 @@ def join_overdue(o: Observation) -> bool:
     return o.broker.purpose is Purpose.JOIN and unproven_for_long(o) and not makes_progress(o)
 
 
+def _booted_to_join_by_command(o: Observation) -> bool:
+    return o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN
+
+
 def join_failed_lately(o: Observation) -> bool:
     """Tell whether this node joins by command, and a long action such as that join failed in the last heartbeat."""
-    by_command = o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN
-    return by_command and o.act_failed_at is not None and not o.waited(o.act_failed_at, o.policy.heartbeat_seconds)
+    has_failed = o.act_failed_at is not None and not o.waited(o.act_failed_at, o.policy.heartbeat_seconds)
+    return _booted_to_join_by_command(o) and has_failed
 
 
 def joins_by_command(o: Observation) -> bool:
     """Tell whether this node joins with `rabbitmqctl`, and has a target to join."""
-    return o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN and target_known(o)
+    return _booted_to_join_by_command(o) and target_known(o)
 
 
 def alone_until_joined(o: Observation) -> bool:
     """Tell whether the broker is alone because it joins by command. That does not show that its data is worthless."""
-    return o.policy.join is JoinMode.RABBITMQCTL and o.broker.purpose is Purpose.JOIN and stands_alone(o)
+    return _booted_to_join_by_command(o) and stands_alone(o)
 
 
 def busy(o: Observation) -> bool:

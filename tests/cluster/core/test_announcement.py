@@ -169,6 +169,16 @@ def test_a_broker_that_boots_keeps_no_operation_but_its_own_join(kind: Operation
     assert held_operation(o, before, "") == (before if kind is OperationKind.JOIN else None)
 
 
+@pytest.mark.parametrize(
+    ("stage", "is_held"), [({"stop_prepared": True}, True), ({"stop_signalled": True}, True), ({}, False)]
+)
+def test_a_stop_is_held_while_the_broker_shuts_down(stage, is_held):
+    held = replace(JOIN, kind=OperationKind.STOP), 150.0
+    o = replace(observed(), broker=BrokerState(BrokerPhase.READY), stop_asked_at=98.0, **stage)
+
+    assert held_operation(o, held) == (held if is_held else None)
+
+
 def test_a_peer_that_says_it_boots_is_not_asked():
     peers = {build.B: "b:15672", build.C: "c:15672"}
     o = build.serving(store=build.committed(build.says(build.B, broker=BrokerPhase.STARTING)))

@@ -51,13 +51,3 @@ def test_an_emptied_redis_gets_the_record_back_while_a_growth_may_be_running(bus
     held = (o.store.operation, NOW + 500.0)
 
     assert (held_operation(o, held, "") == held) is is_held
-
-
-@pytest.mark.parametrize(
-    ("stage", "is_held"), [({"stop_prepared": True}, True), ({"stop_signalled": True}, True), ({}, False)]
-)
-def test_an_emptied_redis_gets_the_record_of_a_stop_back_while_the_broker_shuts_down(stage, is_held):
-    o = joining(A).but(stop_asked_at=NOW - 2.0, **stage)
-    held = (replace(o.store.operation, id="stop", kind=OperationKind.STOP, subject=o.me), NOW + 20.0)
-
-    assert (held_operation(o, held) == held) is is_held
