@@ -76,6 +76,7 @@ def without_tables():
         cluster.close()
 
 
+@pytest.mark.release
 def test_k17_function_tasks_run_in_the_first_task_database(tmp_path):
     """Its history stays, and its definitions still run."""
     with checked_out(WITH_TASKS) as old, without_tables() as cluster:

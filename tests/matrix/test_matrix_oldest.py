@@ -23,7 +23,7 @@ from tests.support.common import PATIENCE_SECONDS
 from tests.support.released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
 from tests.support.releases import ROOT, checked_out, install_this_code, python
 
-pytestmark = pytest.mark.timeout(1200)
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
 WITHOUT_GENERATIONS = "ec45033"
 FORM = """
 from pathlib import Path

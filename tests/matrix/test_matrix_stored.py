@@ -31,7 +31,7 @@ from tests.support.released_shop import MadeByHand, Manual
 from tests.support.released_values import ShopWithKeys, ShopWithValues
 from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, ROOT, checked_out, install_this_code, python
 
-pytestmark = [pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
 RELEASES = {
     "0.9.1": ("a4d8dd7a", ShopWithValues, ["../fog.zip"]),
     "0.14.0": ("5bd46867", ShopWithKeys, ["../backups", "--keep", "3"]),
@@ -40,9 +40,6 @@ RELEASES = {
     "0.17.0": ("6c543570", ShopWithKeys, ["../backups", "--keep", "3"]),
     PREVIOUS_VERSION: (PREVIOUS, ShopWithKeys, ["../backups", "--keep", "3"]),
 }
-VERSIONS = [
-    pytest.param(version, marks=pytest.mark.release if version == PREVIOUS_VERSION else ()) for version in RELEASES
-]
 DEPOT, BACKLOG = "depot", 5000  # a virtual host of its own, since an unfinished conversion keeps its clients out
 POLICY = {"vhost": "/fog", "name": "brief", "pattern": "^brief$", "definition": {"message-ttl": 1000}}
 MARK = {"name": "rmqcluster_classic", "value": {VHOST: ["ma*"]}}
@@ -63,7 +60,7 @@ class UpdatedDemo:
     version: str
 
 
-@pytest.fixture(scope="module", params=VERSIONS)
+@pytest.fixture(scope="module", params=RELEASES)
 def updated(request):
     version = request.param
     commit, shop_class, backup_arguments = RELEASES[version]

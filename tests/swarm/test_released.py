@@ -47,7 +47,7 @@ USER rabbitmq
 BASES = {IMAGE: f"{SCHEDULER_IMAGE}:latest-build", SCHEDULER_IMAGE: SCHEDULER_IMAGE}
 DATABASE, START_SCRIPT = f"{POSTGRES}:5432", "image/postgres-start.sh"
 
-pytestmark = pytest.mark.timeout(1200)
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
 needs_cached_pip = pytest.mark.skipif(
     bool(engine_suite.SUITE), reason="the hosts get pip only from the classic builder's cache"
 )
@@ -60,7 +60,6 @@ def single(images: Images) -> Iterator[Swarm]:
         yield swarm
 
 
-@pytest.mark.release
 @needs_cached_pip
 def test_a_stack_of_the_previous_release_is_updated(images: Images, single: Swarm, tmp_path: Path) -> None:
     host, release, place = single.manager, unpack(PREVIOUS, tmp_path / "release"), tmp_path / "fog"

@@ -16,7 +16,7 @@ from tests.support.conversion_rig import SECONDS
 from tests.support.migration_rig import BULK, PASSWORD, USER, VHOST
 from tests.support.releases import PREVIOUS, checked_out, install_this_code, python
 
-pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1500)]
 WITHOUT_SIGNATURES = "a4d8dd7a"
 DEMO_UP = (
     "import sys; from rmqcluster.demo import tcp_ports; from rmqcluster.cli.main import run;"
