@@ -38,6 +38,7 @@ Calls = Mapping[str, Callable[[], object]]
 def measure(rounds: int, say: Say) -> list[Row]:
     """Time everything on a default cluster, crowd that, and time everything again."""
     with typed_demo(3, mode=TlsMode.ONLY, backup_settings=backups.OF_NEW_DEMO) as demo:
+        demo.environment |= backups.OF_NEW_DEMO  # The tests' environment would switch the service off again.
         demo.run("--demo", "up", "--tasks", "--yes")
         declare(demo, [QUEUE], "quorum")
         time.sleep(SETTLE_SECONDS)
