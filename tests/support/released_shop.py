@@ -137,9 +137,12 @@ class Shop:
         requirements = self.place / "requirements.txt"
         requirements.write_text(f"--no-index\n--find-links wheels\n{requirements.read_text()}")
 
+    def use_database(self, application_url, operator_url):
+        self._settings, self._operator_url = {"RMQCLUSTER_DATABASE_URL": application_url}, operator_url
+
     def open(self, application_url, operator_url):
         """Under the release: three tasks end, one of them badly, and one is left waiting."""
-        self._settings, self._operator_url = {"RMQCLUSTER_DATABASE_URL": application_url}, operator_url
+        self.use_database(application_url, operator_url)
         with Tasks(operator_url, by="test") as tasks:
             tasks.enable("later", enabled=False)
         self._waiting, *self._ended = self._run(self._release, FIRST_TASKS).split()

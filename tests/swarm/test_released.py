@@ -138,10 +138,11 @@ def test_an_old_stack_with_tasks_opens_and_its_backup_restores(images: Images, s
     before = releases_in(host)
     assert set(before.values()) == {"0.5.0"}
 
-    with closing(SwarmDriver(print, os.environ | host.environment() | variables, [DATABASE], place)) as driver:
-        by_hand = MadeByHand(driver.servers, lambda: driver.management(driver.nodes()[0], 60))
-        by_hand.move_in()
-        shop.open(database_url(driver, "app", "POSTGRES_APP_PASS"), database_url(driver, "scheduler", "POSTGRES_PASS"))
+    # A driver reaches the stack through a container on its network, which does not outlast `down`.
+    new_driver = partial(SwarmDriver, print, os.environ | host.environment() | variables, [DATABASE], place)
+    with closing(new_driver()) as driver:
+        made_by_hand(driver).move_in()
+        shop.open(*database_urls(driver))
         typed(release, "backup", backup)
 
         with shop.taking_orders():
@@ -149,10 +150,15 @@ def test_an_old_stack_with_tasks_opens_and_its_backup_restores(images: Images, s
             (place / START_SCRIPT).unlink()
             typed(PROJECT, "init", ".")
             typed(PROJECT, "build")
-        typed(PROJECT, "down", "--yes")
-        typed(PROJECT, "up")
-        assert releases_in(host) == dict.fromkeys(before, __version__)
-        assert "the running stack is up to date" in typed(PROJECT, "up")
+
+    typed(PROJECT, "down", "--yes")
+    typed(PROJECT, "up")
+    assert releases_in(host) == dict.fromkeys(before, __version__)
+    assert "the running stack is up to date" in typed(PROJECT, "up")
+
+    with closing(new_driver()) as driver:
+        by_hand = made_by_hand(driver)
+        shop.use_database(*database_urls(driver))
         by_hand.assert_intact()
         shop.assert_intact(PROJECT)
 
@@ -178,6 +184,15 @@ def build_images_of(release: Path, host: Host) -> None:
         (release / "Dockerfile.test").write_text(WITH_PACKAGE.format(base=base))
         options = "--network", "none", "--tag", tag, "--file", str(release / "Dockerfile.test")
         host.docker("build", *options, str(release), seconds=MAKE_SECONDS)
+
+
+def made_by_hand(driver: SwarmDriver) -> MadeByHand:
+    return MadeByHand(driver.servers, lambda: driver.management(driver.nodes()[0], 60))
+
+
+def database_urls(driver: SwarmDriver) -> tuple[str, str]:
+    """An application's and an operator's."""
+    return database_url(driver, "app", "POSTGRES_APP_PASS"), database_url(driver, "scheduler", "POSTGRES_PASS")
 
 
 def database_url(driver: SwarmDriver, user: str, password_variable: str) -> str:
