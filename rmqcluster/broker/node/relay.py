@@ -4,6 +4,7 @@ A small Erlang VM (`erlang/relay.erl`) passes them on over its own link to each 
 between brokers. It ends when its socket closes, even if the command is killed, and the processes learn of that.
 """
 
+import os
 import select
 import socket
 import struct
@@ -19,7 +20,6 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.conf.distribution import TOOL_ARGUMENTS
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.erlang import evaluator, function
-from rmqcluster.broker.node.files import write_cookie
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 
@@ -47,21 +47,22 @@ class Relay:
     def __init__(self, settings: Settings, inherited: Mapping[str, str], cookie: Secret) -> None:
         scripts = find_scripts(inherited, settings.rabbitmq_dir)
         with ExitStack() as stack:
-            self._cookie_home = stack.enter_context(ExitStack())
-            home = Path(self._cookie_home.enter_context(tempfile.TemporaryDirectory(prefix="rmqcluster-")))
-            write_cookie(home, cookie)
+            home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rmqcluster-")))
             self._output = stack.enter_context(tempfile.TemporaryFile())
             self._socket, far_end = socket.socketpair()
             stack.enter_context(self._socket).settimeout(SILENCE_SECONDS)
             environment = tool_environment(settings, scripts.first_on_path(inherited))
             environment |= {"HOME": str(home), "RMQCLUSTER_RELAY": str(far_end.fileno())}
-            with far_end:
-                self._vm = self._start(settings.host, environment, far_end.fileno())
+            # The cookie's file has no name, so a killed command cannot leave it behind.
+            with far_end, tempfile.TemporaryFile() as cookie_file:
+                os.pwrite(cookie_file.fileno(), cookie.value.encode(), 0)
+                (home / ".erlang.cookie").symlink_to(f"/dev/fd/{cookie_file.fileno()}")
+                self._vm = self._start(settings.host, environment, [far_end.fileno(), cookie_file.fileno()])
             stack.callback(self._vm.wait)
             stack.callback(self._vm.kill)
             self.close = stack.pop_all().close
 
-    def _start(self, host: str, environment: Mapping[str, str], descriptor: int) -> "subprocess.Popen[bytes]":
+    def _start(self, host: str, environment: Mapping[str, str], descriptors: list[int]) -> "subprocess.Popen[bytes]":
         try:
             return subprocess.Popen(
                 evaluator(host, environment.get(TOOL_ARGUMENTS, ""), _RELAY),
@@ -70,7 +71,7 @@ class Relay:
                 stdin=subprocess.DEVNULL,
                 stdout=self._output,
                 stderr=self._output,
-                pass_fds=[descriptor],
+                pass_fds=descriptors,
                 start_new_session=True,  # Ctrl-C would open Erlang's menu.
             )
         except OSError as error:
@@ -94,11 +95,7 @@ class Relay:
             return None
         packet = self._read(_LENGTH.unpack(self._read(_LENGTH.size))[0])
         end = 1 + packet[0]
-        is_last = bool(packet[end])
-        if not is_last:
-            # A node has answered, so the VM has read the cookie. A killed command would leave its file behind.
-            self._cookie_home.close()
-        return Packet(str(packet[1:end], "utf-8"), packet[end + 1 :], is_last)
+        return Packet(str(packet[1:end], "utf-8"), packet[end + 1 :], is_last=bool(packet[end]))
 
     def _read(self, size: int) -> memoryview:
         data = memoryview(bytearray(size))

@@ -63,12 +63,10 @@ def evaluate(settings, monkeypatch):
     return evaluate
 
 
-def test_one_vm_serves_a_command_and_leaves_no_cookie(broker, evaluate, tmp_path, monkeypatch):
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+def test_one_vm_serves_a_command(broker, evaluate):
     first = evaluate(f"put(left, behind), self() ! stray, {CALLER}")
 
     assert evaluate(f"undefined = get(left), receive _ -> error(stray) after 0 -> {CALLER} end") == first
-    assert list(tmp_path.iterdir()) == []
 
 
 def test_an_idle_vm_ends(broker, evaluate, monkeypatch):
@@ -87,13 +85,15 @@ def test_only_a_few_vms_are_kept(broker, evaluate, monkeypatch):
     wait_until(lambda: evaluate(CALLERS, keeps_links=False) == 2, PATIENCE_SECONDS / 2, "one VM is kept")
 
 
-def test_a_relay_removes_its_cookie_once_a_node_has_answered(settings, broker, tmp_path, monkeypatch):
+def test_a_relay_has_its_cookie_in_no_file_that_could_be_left(settings, broker, tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     with closing(Relay(settings, os.environ, COOKIE)) as relay:
-        relay.send(NODE, b'Relay ! {packet, <<"here">>}.')
+        assert [path for path in tmp_path.rglob("*") if not (path.is_symlink() or path.is_dir())] == []
 
+        relay.send(NODE, b'Relay ! {packet, <<"here">>}.')
         assert bytes(relay.receive(PATIENCE_SECONDS).data) == b"here"
-        assert list(tmp_path.iterdir()) == []
+
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_threads_get_their_own_answers(broker, evaluate):
