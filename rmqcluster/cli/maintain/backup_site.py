@@ -66,7 +66,8 @@ def points_of(deployment: AnyDeployment, keys: BackupKeys | None, address: str |
     if keys is None:
         raise OperationRefused(
             f"no key of restore points is here. If the cluster makes them, work in its directory, or give its "
-            f"{KEY_FILE} with --key. To have it make them, set BACKUP=1 in .env, and type:  {UP}"
+            f"{KEY_FILE} with --key. To have it make them, set BACKUP=1 in .env, or for the demo in the "
+            f"environment, and type:  {UP}"
         )
     with ExitStack() as stack:
         destination = deployment.backup_destination() if address is None else destination_at(address)

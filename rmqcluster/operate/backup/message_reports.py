@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from rmqcluster.base.amounts import size_in_words
-from rmqcluster.base.commands import CONVERT
+from rmqcluster.base.commands import Command
 from rmqcluster.base.text import printable
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.message_restoring import MessagePlan, ShiftedStream, TargetQueue
@@ -51,7 +51,10 @@ def failure_warnings(index: Sequence[SavedQueue]) -> Iterator[str]:
 def gap_warning(gaps: Sequence[SavedQueue]) -> str:
     """Return the warning about durable classic queues that have messages."""
     counts = _listed([(queue, _number(queue.left_out)) for queue in gaps])
-    return f"the backup is written, but no backup can hold the messages of classic queues: {counts}. Type:  {CONVERT}"
+    return (
+        f"the backup is written, but no backup can hold the messages of classic queues: {counts}. "
+        f"To see how they would become quorum queues, type:  {Command('convert --all --plan')}"
+    )
 
 
 def plan_json(plan: MessagePlan) -> dict[str, object]:

@@ -117,7 +117,7 @@ def plan_restore(
     messages = None
     if only == MESSAGES:
         if backup.saved_queues is None:
-            raise _refusal(f"{file} has no messages. A backup gets them with --messages")
+            raise _refusal(f"{file} was written without messages. Choose another backup")
         messages = _of_messages(site, backup, site.contents(), options, None)
     elif only != TASKS:
         running = site.contents(EXACT_ROWS, EXCHANGE_TYPES)

@@ -98,6 +98,7 @@ def test_the_messages_of_a_durable_classic_queue_are_a_gap(broker, run, queues):
     code, said = run("backup", "b.zip")
 
     assert (code, "classic queues: /fog legacy (4)." in said, os.listdir()) == (1, True, ["b.zip"])
+    assert "convert --all --plan" in said
     assert recorded(broker)["gaps"] == {"queues": 1, "messages": 4}
 
 
