@@ -144,6 +144,7 @@ class SimBroker:
         self.process.step("broker.start")
         assert self.phase is BrokerPhase.DOWN, "started twice"
         self.world.checker.broker_starts(self.process, boot)
+        self.world.checker.queues.boots(self.process.disk)
         self.run += 1
         if self._boot is not None and self._boot.purpose is Purpose.DATA and boot.purpose is Purpose.JOIN:
             self._exits = ()  # as in `broker/node/boot.py`

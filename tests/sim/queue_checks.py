@@ -1,6 +1,7 @@
 """Promises about queues: nothing confirmed is lost (S8), targets are kept, and at the end all is whole (L2)."""
 
 from collections import Counter
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from rmqcluster.cluster.core.queues.facts import QueueKind
@@ -8,18 +9,38 @@ from tests.sim.kernel import Violation
 from tests.sim.queues import Log, SimQueue
 
 if TYPE_CHECKING:
-    from tests.sim.brokers import Cluster
+    from tests.sim.brokers import Cluster, SimDisk
     from tests.sim.world import World
 
 
 class QueueChecker:
     def __init__(self, world: "World") -> None:
         self.world = world
+        self._unnoticed: set[str] = set()  # members that last booted with an old copy which nobody could tell
 
-    def elected(self, queue: SimQueue, node: str, log: Log) -> None:
+    def boots(self, disk: "SimDisk") -> None:
+        """Note the limit of S8: Redis has lost its record, and every member that has seen the newer disk is down."""
+        self._unnoticed.discard(disk.node)
+        if disk.db is None or not disk.db.old or disk.generation is None:
+            return
+        redis = self.world.state
+        in_redis, _ = redis.values.get(redis.keys.generation(disk.node), (0, None))
+        witnesses = {
+            node
+            for node, other in self.world.disks.items()
+            if other.marker is not None and dict(other.marker.generations).get(disk.node, 0) > disk.generation
+        }
+        running = {process.node for process in self.world.running()}
+        if in_redis <= disk.generation and witnesses and witnesses.isdisjoint(running):
+            self._unnoticed.add(disk.node)
+
+    def elected(self, queue: SimQueue, node: str, log: Log, voters: Collection[str]) -> None:
         if log < queue.confirmed and not queue.destroyed:
-            lost = queue.confirmed[1] - log[1]
-            raise Violation("S8", f"{node} leads {queue.name} without {lost} messages that were confirmed")
+            if self._unnoticed.isdisjoint(voters):
+                lost = queue.confirmed[1] - log[1]
+                raise Violation("S8", f"{node} leads {queue.name} without {lost} messages that were confirmed")
+            queue.destroyed = True
+            self.world.kernel.log("queues", f"{queue.name} has lost messages to an old copy without a witness")
 
     def grown(self, cluster: "Cluster", queue: SimQueue, node: str) -> None:
         if self.world.queues.spare_bytes(cluster, node) < 0:

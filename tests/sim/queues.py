@@ -237,7 +237,7 @@ class Queues:
         able = [n for n in online if sum(1 for v in online if logs[v] <= logs[n]) >= queue.majority]
         if able:
             chosen = self._world.random.choice(able)
-            self._world.checker.queues.elected(queue, chosen, logs[chosen])
+            self._world.checker.queues.elected(queue, chosen, logs[chosen], online)
             self._leads(cluster, queue, chosen)
 
     def _leads(self, cluster: "Cluster", queue: SimQueue, node: str) -> None:
