@@ -19,11 +19,7 @@ from rmqcluster.cluster.core.model import Announcement, BrokerPhase
 Series = tuple[int, int]
 Flags = frozenset[str]
 
-NEWEST: Series = (4, 3)  # the newest series that this release of rmqcluster knows
-# The newest series on which queues may be converted. A conversion calls RabbitMQ's internal functions, and its
-# fence depends on how each protocol logs in. Raise this when tests/operate/conversion passes on the new series.
-# In 4.4, STOMP is to have no channels.
-NEWEST_FENCED: Series = (4, 3)
+NEWEST: Series = (4, 4)  # the newest series that this release of rmqcluster knows
 # The features that depend on RabbitMQ's internals, each with the newest series on which it runs. The first five
 # are the janitor's.
 _RUNS_UP_TO: dict[str, Series] = {
@@ -38,7 +34,7 @@ _RUNS_UP_TO: dict[str, Series] = {
     "recording purges and deletions of queues": NEWEST,
     "backing up and restoring messages": NEWEST,
     "moving messages inside the broker": NEWEST,
-    "converting queues": NEWEST_FENCED,
+    "converting queues": NEWEST,
 }
 # A rolling upgrade goes to the next series, except from these, which can reach any of the listed ones.
 _SKIPS: dict[Series, tuple[Series, ...]] = {(3, 13): ((4, 0), (4, 1), (4, 2)), (4, 0): ((4, 1), (4, 2))}

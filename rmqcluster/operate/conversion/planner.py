@@ -30,7 +30,7 @@ from rmqcluster.broker.definitions.translation import observed, quorum_arguments
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE, UNKNOWN_DISK_REMEDY
-from rmqcluster.cluster.core.versions import NEWEST_FENCED, is_older, series
+from rmqcluster.cluster.core.versions import NEWEST, is_older, series
 from rmqcluster.operate.conversion import queues
 from rmqcluster.operate.conversion.facts import ConversionFacts, VhostFacts
 from rmqcluster.operate.conversion.rounds import pause_seconds, rounds
@@ -101,7 +101,7 @@ def unknown_series(versions: Iterable[str | None]) -> Concern | None:
     """
     for version in filter(None, versions):
         release_series = series(version)
-        if release_series is None or release_series > NEWEST_FENCED:
+        if release_series is None or release_series > NEWEST:
             problem = f"RabbitMQ {version} is none of the releases that this rmqcluster can convert queues on"
             return Concern(ConcernKind.VERSION, problem, "update rmqcluster first")
     return None

@@ -60,7 +60,7 @@ def test_an_unknown_new_version_is_pointed_out_if_a_member_gets_it(differences, 
     assert ["does not tell its version" in one for one in plan.warnings] == [True] * warns
 
 
-@pytest.mark.parametrize(("version", "warns"), [("4.3.7", False), ("4.4.0", True)])
+@pytest.mark.parametrize(("version", "warns"), [("4.3.7", False), ("4.5.0", True)])
 def test_the_plan_for_a_newer_series_says_which_protections_are_off(version, warns):
     world = World(Spec("4.3.6"))
     world.edit(version=version)
@@ -69,7 +69,7 @@ def test_the_plan_for_a_newer_series_says_which_protections_are_off(version, war
         assert any("OFF: removing a lost member's temporary queues" in warning for warning in plan.warnings) is warns
 
 
-@pytest.mark.parametrize(("version", "warns"), [("4.3.7", False), ("4.4.0", True)])
+@pytest.mark.parametrize(("version", "warns"), [("4.3.7", False), ("4.5.0", True)])
 def test_only_a_first_up_on_a_newer_series_says_how_to_get_a_known_one(version, warns):
     world = World(Spec("4.3.6"))
     world.edit(version=version)

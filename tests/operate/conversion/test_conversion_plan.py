@@ -283,7 +283,7 @@ def test_a_cluster_that_is_not_ready_refuses_only_if_there_is_work(cluster, kind
     assert not of_all(**cluster).refusals
 
 
-@pytest.mark.parametrize("version", ["3.12.14", "4.4.0", "tanzu+nightly"])
+@pytest.mark.parametrize("version", ["3.12.14", "4.5.0", "tanzu+nightly"])
 def test_a_rabbitmq_that_is_too_old_or_unknown_is_refused(version):
     assert kinds(of_all(version=version).refusals) == [("", "version")]
 

@@ -11,7 +11,7 @@ from rmqcluster.errors import CommandFailed, OperationRefused
 from rmqcluster.operate.conversion import running
 
 
-@pytest.fixture(params=["4.4.0", "tanzu+nightly"])
+@pytest.fixture(params=["4.5.0", "tanzu+nightly"])
 def session(request):
     announcements = {
         node: Announcement(node=node, instance="i", disk=DiskKind.DATA, broker=BrokerPhase.READY, version=version)

@@ -47,7 +47,7 @@ def test_it_is_loaded_once_for_each_boot(removal, calls):
     "unfit",
     [
         {"version": "4.2.2"},
-        {"version": "4.4.0"},
+        {"version": "4.5.0"},
         {"version": None},
         {"flags": frozenset()},
         {"flags": None},
