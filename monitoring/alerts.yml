@@ -161,7 +161,7 @@ groups:
           description: "Its broker may run all the same. Compare with what its peers see: rmqcluster status"
           runbook: docs/troubleshooting.md#a-broker-crashes-or-hangs
 
-      # A member knows the lifetimes of its certificates. For one of an earlier release, the days alone decide.
+      # A member knows the lifetimes of its certificates. If it cannot read one of their files, the days alone decide.
       - alert: RabbitMQCertificateExpires
         expr: min by (node) (rmqcluster_member_certificate_days unless on (node) rmqcluster_member_expiring{kind="certificate"} == 0) < 30
         for: 5m

@@ -92,7 +92,6 @@ class NoteKind(StrEnum):
     SHORT = "short", "", "missing replicas are grown to each queue's target automatically"
     STRAYS = "strays", "", "replicas on other nodes are removed automatically"
     DELETED = "deleted", "", "deleted queues are declared again, empty"
-    SINGLE_REPLICA = "single_replica", "harmless"
     CONVERTING = "converting"
     FULL = "full"  # a queue is at its limit, and refuses publishers
     LEFTOVERS = "leftovers", "harmless"

@@ -113,7 +113,7 @@ class TlsState:
         """Tell whether this certificate is near its end, or return None if that is unknown.
 
         `expiring` decides if it is set, because the member has computed it with `is_near_end`, from the whole lifetime.
-        Otherwise the days that are left are compared with `WARNING_DAYS`.
+        If one file is unreadable, the days that the other certificates have left are compared with `WARNING_DAYS`.
         """
         if self.expiring is not None:
             return kind in self.expiring

@@ -175,8 +175,6 @@ def queues(picture: Picture) -> Iterator[Note]:
             continue  # Across a bad link, a queue that serves can look broken.
         if is_converting and note.kind in PASSING_NOTES:
             continue
-        if note.kind is NoteKind.SINGLE_REPLICA and picture.single_copies is not None:
-            continue  # Rolling update from 0.18.2: only it sends this note, and `single_copies.py` says more.
         advice = _on_swarm(note.do) if has_copied_definitions else note.do
         if note.kind.disruptive and not (all_ready and is_fresh):
             advice = "check these queues again once all members are back" if is_fresh else ""

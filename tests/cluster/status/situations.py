@@ -10,8 +10,8 @@ from tests.support.builders.status_builder import (
     ALL,
     BLANKS,
     BOOTING,
+    HARMLESS_NOTE,
     REBALANCE,
-    SINGLE,
     WIPED,
     A,
     B,
@@ -232,7 +232,7 @@ SITUATIONS: dict[str, tuple[Status, Verdict, str, str, str]] = {
         "the rebalance operation ends by itself",
         "",
     ),
-    "deliberate single replicas": (status(coordinator(SINGLE)), Verdict.HEALTHY, "", "", ""),
+    "a harmless note": (status(coordinator(HARMLESS_NOTE)), Verdict.HEALTHY, "", "", ""),
     "replicas missing": (
         status(coordinator("412 queues at 2/3 replicas, 0 leaderless")),
         Verdict.DEGRADED,

@@ -14,8 +14,8 @@ from rmqcluster.cluster.status.text import status_text
 from tests.support.builders.status_builder import (
     ALL,
     BOOTING,
+    HARMLESS_NOTE,
     REPLACE,
-    SINGLE,
     WIPED,
     A,
     B,
@@ -65,8 +65,8 @@ STEPS = [
     (wiped(seen=view(A, B, members=PAIR)), 2, "old membership removed, it boots next"),
     (wiped(seen=view(A, B, members=PAIR), broker=BrokerPhase.STARTING), 3, "it boots and joins"),
     (coordinator("292 queues at 2/3 replicas"), 4, "old membership removed, joined, its replicas are being added"),
-    (coordinator(SINGLE), 4, "its replicas are being added"),
-    (coordinator(SINGLE, whole=frozenset(f"i-{node}" for node in ALL)), 5, "replicas are there"),
+    (coordinator(HARMLESS_NOTE), 4, "its replicas are being added"),
+    (coordinator(HARMLESS_NOTE, whole=frozenset(f"i-{node}" for node in ALL)), 5, "replicas are there"),
 ]
 
 

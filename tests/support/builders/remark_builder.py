@@ -31,7 +31,6 @@ NOTES = {
     r"\d+ replicas? still listed": NoteKind.STRAYS,
     r"\d+ queues? of the definitions file": NoteKind.DELETED,
     "FULL, ": NoteKind.FULL,
-    r"\d+ single-replica queues?\b": NoteKind.SINGLE_REPLICA,
     r"\d+ leftovers?\b": NoteKind.LEFTOVERS,
     r"\d+ dead letters?\b": NoteKind.DEAD_LETTERS,
     "": NoteKind.TROUBLE,

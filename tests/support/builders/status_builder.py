@@ -70,7 +70,7 @@ BLANK = {"disk": DiskKind.BLANK, "broker": BrokerPhase.DOWN, "view": None, "mutu
 BLANKS = {node: replace(said(node), **BLANK, state="waiting") for node in ALL}
 REBALANCE = Operation("o-1", OperationKind.REBALANCE, "", "", "monitor rabbit@a", 14, 1_700_000_000.0, 120.0)
 REPLACE = replace(REBALANCE, kind=OperationKind.REPLACE, subject=C)
-SINGLE = "2 single-replica queues: / audit, mail"
+HARMLESS_NOTE = "2 dead letters in / audit"
 BOOTING: dict[str, Any] = {
     "broker": BrokerPhase.STARTING,
     "view": None,

@@ -162,7 +162,7 @@ def _suspects(queue: QueueFacts) -> frozenset[str]:
 
 
 def _replicas(report: QueueReport, default: int) -> Iterator[QueueNote]:
-    """Yield notes about missing replicas and leaders, classic queues that are down, and stray or single replicas."""
+    """Yield notes about missing replicas and leaders, classic queues that are down, and stray replicas."""
     leaderless = queue_facts.leaderless(report)
     by_replica_counts = Counter(
         (len(queue.online - queue.incomplete), queue_facts.wanted(queue, report, default))
