@@ -9,7 +9,7 @@ x-logging: &logging {driver: json-file, options: {max-size: 10m, max-file: "3"}}
 x-image: &image
   # Compose builds only a missing image. An earlier release's would refuse this file's settings, and another project's
   # may have other plugins, or another RabbitMQ.
-  image: rmqcluster-dev:0.19.0-${COMPOSE_PROJECT_NAME}
+  image: rmqcluster-dev:0.20.0-${COMPOSE_PROJECT_NAME}
   pull_policy: never # the service `secrets` builds it
   logging: *logging
 

@@ -110,7 +110,7 @@ def test_the_programs_that_it_runs_in_our_images_are_there(release):
     sources = "".join(file.read_text() for file in (release / "rmqcluster").rglob("*.py"))
     names = set(re.findall(r'(?:"-m", |^MODULE = )"(rmqcluster\.[\w.]+)"', sources, re.MULTILINE))
 
-    assert {"rmqcluster.targets.requests", "rmqcluster.swarm.volumes", "rmqcluster.swarm.end_drain"} < names
+    assert {"rmqcluster.operate.targets.requests", "rmqcluster.operate.backup.points.piped"} < names
     for name in names:
         assert not hasattr(import_module(name), "__path__") or find_spec(f"{name}.__main__"), name
 

@@ -12,8 +12,8 @@ from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.errors import OperationRefused
 
-OLDEST = "0.18.2"  # whose members can run beside those of this release
-OLDEST_COMMIT = "24dcc2d9"
+OLDEST = "0.19.0"  # whose members can run beside those of this release
+OLDEST_COMMIT = "6e3c367a"
 UNRECORDED = "release not recorded"  # stands for a release from before the demo recorded which one has started a member
 Releases = Mapping[str, str | None]  # the release of each member that runs, by its name; None if that is unknown
 

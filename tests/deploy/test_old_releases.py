@@ -1,4 +1,4 @@
-"""A cluster older than 0.18.2 is refused before anything changes, with the way to update it."""
+"""A cluster older than 0.19.0 is refused before anything changes, with the way to update it."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from rmqcluster.deploy import releases
 from rmqcluster.errors import OperationRefused
 from tests.support.releases import PREVIOUS, PREVIOUS_VERSION
 
-STEP_BETWEEN = "Update to 0.18.2 first"
+STEP_BETWEEN = "Update to 0.19.0 first"
 
 
 @pytest.mark.parametrize(
@@ -18,13 +18,13 @@ STEP_BETWEEN = "Update to 0.18.2 first"
         ([], False),
         ([None], False),
         (["no version"], False),
-        (["0.18.2", "0.18.10", __version__], False),
-        (["0.18.1"], True),
+        (["0.19.0", "0.19.10", __version__], False),
+        (["0.18.2"], True),
         (["0.9.0", None], True),
         ([releases.UNRECORDED], True),
-        (["0.17.0", "0.18.2"], True),
-        (["0.17.0", "no version"], True),
-        (["0.17.0", __version__], False),
+        (["0.18.2", "0.19.0"], True),
+        (["0.18.2", "no version"], True),
+        (["0.18.2", __version__], False),
     ],
 )
 def test_only_a_member_that_is_known_to_be_too_old_is_refused(running, is_refused):

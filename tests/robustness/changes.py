@@ -9,7 +9,7 @@ from rmqcluster import __version__
 from rmqcluster.deploy.demo import tasks
 from rmqcluster.operate.transfer.mover import Mover
 from rmqcluster.tasks import Tasks
-from tests.robustness.life import EARLIER_RELEASE, PUBLISH_SECONDS, Life
+from tests.robustness.life import PUBLISH_SECONDS, Life
 from tests.support import backed_up_shop as shop
 from tests.support import lived_in, stock
 from tests.support import migration_rig as old_shop
@@ -17,7 +17,7 @@ from tests.support.clusters import demo_checks as checks
 from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
 from tests.support.drivers.observer import REPLICAS, Observer, Row
 from tests.support.ordinary_clients import OrdinaryClients
-from tests.support.releases import install_this_code
+from tests.support.releases import PREVIOUS_VERSION, install_this_code
 
 MEMBERSHIPS = '[proplists:get_value(<<"Membership">>, Row) || Row <- rabbit_khepri:status()].'
 WORKSHOP = "workshop"
@@ -26,7 +26,7 @@ SOURCE_BACKLOG = 5000
 
 def update(life: Life) -> None:
     before = checks.processes_of_rmqcluster(life.driver.demo)
-    assert checks.releases_of_members(life.driver.demo) == [EARLIER_RELEASE] * 3
+    assert checks.releases_of_members(life.driver.demo) == [PREVIOUS_VERSION] * 3
     with life.rolling():
         install_this_code(life.installed)
         life.run("up")

@@ -30,10 +30,8 @@ from tests.support.drivers.on_demo import DemoDriver
 from tests.support.drivers.validator import validated
 from tests.support.ordinary_clients import OrdinaryClients
 from tests.support.ordinary_flows import FLOWS, Ledger
-from tests.support.releases import ROOT, checked_out, python
+from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, ROOT, checked_out, python
 
-EARLIER_COMMIT = "24dcc2d9"
-EARLIER_RELEASE = "0.18.2"
 APPLICATION = "app1"  # its account and its virtual host
 # RabbitMQ dead-letters at most once, so a restart may take what goes round a retry loop.
 WITHOUT_RETRIES = [flow for flow in FLOWS if not flow.retries]
@@ -186,7 +184,7 @@ class Life:
 def life_at(stage: Stage) -> Iterator[Life]:
     """A new one that begins there."""
     with ExitStack() as ends:
-        installed = ends.enter_context(checked_out(EARLIER_COMMIT)) if stage.release == EARLIER_RELEASE else ROOT
+        installed = ends.enter_context(checked_out(PREVIOUS)) if stage.release == PREVIOUS_VERSION else ROOT
         top = Path(ends.enter_context(TemporaryDirectory(prefix="rmqcluster-test-")))
         top.chmod(0o755)
         life = Life(top, installed)

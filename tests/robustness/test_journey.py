@@ -9,7 +9,8 @@ import pytest
 
 from rmqcluster.base.config.settings import TlsMode
 from tests.robustness import changes
-from tests.robustness.life import EARLIER_RELEASE, Lives, Stage
+from tests.robustness.life import Lives, Stage
+from tests.support.releases import PREVIOUS_VERSION
 
 pytestmark = [pytest.mark.broker, pytest.mark.xdist_group("journey"), pytest.mark.timeout(1200)]
 ENCRYPTED = Stage(tls=TlsMode.ONLY)
@@ -24,7 +25,7 @@ def lives():
 @pytest.mark.release
 @pytest.mark.proves("S6")
 def test_a_cluster_of_an_earlier_release_is_updated(lives):
-    with lives.at(Stage("4.1", release=EARLIER_RELEASE)) as life:
+    with lives.at(Stage("4.1", release=PREVIOUS_VERSION)) as life:
         changes.update(life)
 
 

@@ -14,8 +14,8 @@ from rmqcluster.broker.version import find_scripts
 from tests.support.common import PATIENCE_SECONDS
 
 ROOT = Path(__file__).parents[2]
-PREVIOUS = "24dcc2d9"
-PREVIOUS_VERSION = "0.18.2"
+PREVIOUS = "6e3c367a"
+PREVIOUS_VERSION = "0.19.0"
 SYSTEM_CALLS = """
 import os, signal
 from rmqcluster import syscalls

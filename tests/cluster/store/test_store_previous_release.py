@@ -35,7 +35,6 @@ import sys
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.store import codec, fields
 announced = codec.open_signed("key", sys.argv[1], Secret("cookie"), fields.announcement).value
-assert announced.renews_operations
 print(codec.sign("key", announced, None, Secret("cookie")))
 """
 READ_EVENT = """
@@ -52,18 +51,18 @@ def release(tmp_path_factory):
 
 
 @pytest.mark.ci
-def test_the_release_verifies_an_event_with_a_key_and_losses_and_shows_no_account(release):
+def test_the_release_verifies_an_event_and_reads_its_losses(release):
     texts = events.to_fields(loss_event(loss(0, account="shop")), "key", Secret("cookie"))
     row = json.dumps(dict(zip(texts[::2], texts[1::2], strict=True)))
 
     theirs = releases.python(release, os.environ, "-c", READ_EVENT, row)
 
     assert "kind='purge'" in theirs
-    assert "shop" not in theirs
+    assert "account='shop'" in theirs
 
 
 @pytest.mark.ci
-def test_an_announcement_passes_through_the_release_whole_but_for_its_version(release):
+def test_an_announcement_passes_through_the_release_whole(release):
     cookie, o = Secret("cookie"), observe(DATA)
     advice = steps("wait", Advice("or: ", Command("accept rabbit@a")))
     ours = replace(
@@ -76,7 +75,7 @@ def test_an_announcement_passes_through_the_release_whole_but_for_its_version(re
     rewritten = releases.python(release, os.environ, "-c", REANNOUNCE, codec.sign("key", ours, None, cookie)).strip()
 
     theirs = codec.open_signed("key", rewritten, cookie, fields.announcement).value
-    assert theirs == replace(ours, release="")
+    assert theirs == ours
     assert theirs.held.do.parts == theirs.notes[0].do.parts == advice.parts
     assert codec.unsigned(codec.sign("key", ours, None, cookie), fields.announcement).release == __version__
 

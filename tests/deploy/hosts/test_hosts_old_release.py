@@ -1,4 +1,4 @@
-"""Hosts that run a release before 0.18.2 are refused before anything changes."""
+"""Hosts that run a release before 0.19.0 are refused before anything changes."""
 
 import re
 from pathlib import Path
@@ -33,8 +33,8 @@ def install(site, **versions):
 @pytest.mark.parametrize(
     ("versions", "commands", "named"),
     [
-        (("0.17.0",) * 3, ("up --yes", "restart --yes", "purge --yes", "pause"), ["mq1", "mq2", "mq3"]),
-        (("0.18.2", "0.18.2", "0.17.0"), ("up --yes", "scale 1 --yes"), ["mq3"]),
+        (("0.18.2",) * 3, ("up --yes", "restart --yes", "purge --yes", "pause"), ["mq1", "mq2", "mq3"]),
+        (("0.19.0", "0.19.0", "0.18.2"), ("up --yes", "scale 1 --yes"), ["mq3"]),
     ],
 )
 def test_old_hosts_are_refused(site, monkeypatch, capsys, versions, commands, named):
@@ -44,14 +44,14 @@ def test_old_hosts_are_refused(site, monkeypatch, capsys, versions, commands, na
 
     for command in commands:
         assert main.run(command.split()) == OperationRefused.exit_code, command
-        assert re.findall(r"(mq\d) \(0.17.0\)", capsys.readouterr().err) == named, command
+        assert re.findall(r"(mq\d) \(0.18.2\)", capsys.readouterr().err) == named, command
 
     assert Path(".env").read_text() == before
 
 
 @pytest.mark.ci
 def test_stopped_hosts_and_those_installed_by_hand_are_not_old(site):
-    install(site, mq2="0.17.0", mq3="0.17.0")
+    install(site, mq2="0.18.2", mq3="0.18.2")
     site.hosts["mq1"].write(str(layout.MEMBER_FILES[layout.LAUNCHER].path), "#!/opt/venv/bin/python")
     for name in ("mq2", "mq3"):
         site.hosts[name].stop(layout.UNIT)

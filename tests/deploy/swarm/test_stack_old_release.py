@@ -61,7 +61,7 @@ def test_a_job_that_fails_leaves_the_release_unknown(deployed, engine, monkeypat
 @pytest.mark.usefixtures("run")
 @pytest.mark.parametrize("command", ["up", "restart --yes", "purge --yes", "backup b.zip", "pause", "status"])
 def test_an_old_stack_only_shows_its_status(deployed, engine, monkeypatch, capsys, command):
-    deploy(deployed, engine, recorded="0.17.0")
+    deploy(deployed, engine, recorded="0.18.2")
     deployed.commands.append(frame("HEALTHY\n"))
     monkeypatch.setenv("DOCKER_HOST", deployed.environment["DOCKER_HOST"])
 
@@ -72,5 +72,5 @@ def test_an_old_stack_only_shows_its_status(deployed, engine, monkeypatch, capsy
         assert (code, out.split()[0]) == (0, "HEALTHY")
     else:
         assert (code, deployed.changes) == (OperationRefused.exit_code, [])
-        assert "rabbitmq1 (0.17.0)" in err
-        assert re.search(r"git checkout 24dcc2d9\), and type: .* build && .* up$", err, re.MULTILINE)
+        assert "rabbitmq1 (0.18.2)" in err
+        assert re.search(r"git checkout 6e3c367a\), and type: .* build && .* up$", err, re.MULTILINE)

@@ -240,7 +240,7 @@ def test_a_full_queue_fails_only_the_change_that_may_have_caused_it(running, run
     assert (ended, "FULL: /fog orders" in out) == (code, True)
 
 
-@pytest.mark.parametrize(("release", "code"), [("0.17.0", 78), ("0.18.2", 0), (None, 0)])
+@pytest.mark.parametrize(("release", "code"), [("0.18.2", 78), ("0.19.0", 0), (None, 0)])
 def test_an_image_that_is_too_old_is_not_deployed(swarm, run, monkeypatch, release, code):
     monkeypatch.setattr(image_facts, "inspect", lambda *_: image_facts.ImageFacts("4.2.5", release=release))
 
