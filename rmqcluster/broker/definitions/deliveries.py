@@ -11,7 +11,7 @@ from rmqcluster.broker.erlang.modules import Modules
 
 PREFIX = "rmqcluster-unlimited"  # how the names of the derived policies begin
 SECONDS = 45.0  # the deadline for `RENEW`, which compiles two modules the first time
-_MODULES = Modules("rmqcluster_deliveries", "deliveries/*", is_resident=True)
+_MODULES = Modules("rmqcluster_deliveries")
 _HAS_DEFAULT_LIMIT = "element(1, string:to_integer(rabbit_misc:version())) >= 4"
 _RENEW = _MODULES.run(f"ok =:= rmqcluster_deliveries:renew({as_json(PREFIX)})")
 # Has this broker take over that work, and check every virtual host again. It is safe to repeat.

@@ -1,7 +1,9 @@
-%% Compiles and loads a set of modules, unless this broker has the one named Main. Either all are loaded or none, and no
-%% process is ever killed for running older code. Sources is a function that returns the modules' texts as binaries.
-%% The set is kept under Main, so that shared/rmqcluster_code.erl can copy it to other brokers.
-fun(Main, Sources) ->
+%% Compiles and loads those of some modules that this broker lacks. A module is never loaded without those that it
+%% needs, and no process is ever killed for running older code.
+%% Each of Modules is {Name, NamesThatItNeeds, Text}, where Text is compressed and in base64. What is loaded is also
+%% kept, so that shared/rmqcluster_code.erl can copy it to other brokers.
+fun(Modules) ->
+    Lacking = fun(Rows) -> [Row || Row <- Rows, not erlang:module_loaded(element(1, Row))] end,
     Parse = fun
         Again([]) -> [];
         Again(Tokens) ->
@@ -9,17 +11,21 @@ fun(Main, Sources) ->
             {ok, Form} = erl_parse:parse_form(FormTokens ++ [Dot]),
             [Form | Again(Rest)]
     end,
-    Compile = fun(Text) ->
-        {ok, TextTokens, _} = erl_scan:string(binary_to_list(Text)),
+    Compile = fun({Name, Needs, Text}) ->
+        {ok, TextTokens, _} = erl_scan:string(binary_to_list(zlib:uncompress(base64:decode(Text)))),
         Forms = Parse(TextTokens),
-        {ok, ModuleName, Beam} = compile:forms(Forms, [return_errors, no_ssa_opt]),
-        {{ModuleName, "", Beam}, term_to_binary(Forms, [compressed])}
+        {ok, Name, Beam} = compile:forms(Forms, [return_errors, no_ssa_opt]),
+        persistent_term:put({'rmqcluster_code', Name}, {Needs, Beam, term_to_binary(Forms, [compressed])}),
+        {Name, "", Beam}
     end,
-    erlang:module_loaded(Main) orelse begin
-        {Compiled, _} = Kept = lists:unzip(lists:map(Compile, Sources())),
-        persistent_term:put(Main, Kept),
-        Outcome = code:atomic_load(Compiled),
-        %% It may fail because other callers have loaded the same set meanwhile.
-        erlang:module_loaded(Main) orelse error(Outcome)
-    end
+    %% Loading may fail because other callers have loaded some of the same modules meanwhile.
+    Load = fun
+        Retry([]) -> true;
+        Retry(Compiled) ->
+            Outcome = code:atomic_load(Compiled),
+            Left = Lacking(Compiled),
+            Left =/= Compiled orelse error(Outcome),
+            Retry(Left)
+    end,
+    Load(Lacking(lists:map(Compile, Lacking(Modules))))
 end.

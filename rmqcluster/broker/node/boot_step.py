@@ -19,15 +19,8 @@ OLDEST_RABBITMQ = (3, 13)
 # is named on the command line, which they do not get.
 _RUN_SCRIPT = "[file:script(Script)||{ok,[[Script]]}<-[init:get_argument(rmqcluster_boot_step)]]"
 FLAGS = f"-eval {_RUN_SCRIPT}"
-# A set of its own, because it is copied to brokers that were booted without this step.
-_IDENTITY = Modules("rmqcluster_stale_identity", "shared/rmqcluster_stale_identity", is_resident=True)
-_STEPS = Modules(
-    "rmqcluster_stale",
-    *("stale/rmqcluster_*", "queue_types/*", "shared/rmqcluster_code", "shared/rmqcluster_removal"),
-    is_resident=True,
-)
-_LOAD = f"fun() -> {_IDENTITY.run(_STEPS.run('ok'))} end"
-_SCRIPT = called(function("stale/install"), _LOAD, f"[{', '.join(_STEPS.names)}]")
+_STEPS = Modules("rmqcluster_stale", "rmqcluster_queue_types")
+_SCRIPT = called(function("stale/install"), f"fun() -> {_STEPS.run('ok')} end", f"[{', '.join(_STEPS.names)}]")
 
 
 def write(directory: Path, boot: Boot, version: str | None) -> list[str]:

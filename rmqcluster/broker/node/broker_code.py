@@ -19,14 +19,10 @@ _ROOM = f"""
 -export([margin_bytes/0, reserve/0, allow_unknown_disk/0, unknown_disk_remedy/0]).
 margin_bytes() -> {room.MOVER_MARGIN_BYTES}.
 reserve() -> {room.RESERVE}.
-allow_unknown_disk() -> '{room.ALLOW_UNKNOWN_DISK}'.
+allow_unknown_disk() -> <<"{room.ALLOW_UNKNOWN_DISK}">>.
 unknown_disk_remedy() -> {quoted(room.UNKNOWN_DISK_REMEDY)}.
 """
-MODULES = Modules(
-    "rmqcluster_conversion",
-    *("conversion/rmqcluster_*", "shared/rmqcluster_code", "shared/rmqcluster_fifo"),
-    generated=_ROOM,
-)
+MODULES = Modules("rmqcluster_conversion", generated=[_ROOM])
 
 
 def call(module: str, *arguments: object) -> str:

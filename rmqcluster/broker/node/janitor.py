@@ -9,7 +9,7 @@ from rmqcluster.cluster.core.queues.temporary import JanitorNote
 
 DEADLINE_SECONDS = 90.0
 STALL_SECONDS = 1.0  # how long after the grace period the janitor drops the link to a frozen broker
-_MODULES = Modules("rmqcluster_janitor", "janitor/*", is_resident=True)
+_MODULES = Modules("rmqcluster_janitor")
 
 
 def ensure(

@@ -12,7 +12,7 @@ from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues.purges import LARGE_MESSAGES, LossKind, QueueLoss
 
 LOADING_SECONDS = 90.0
-_MODULES = Modules("rmqcluster_purges", "purges/rmqcluster_*", is_resident=True)
+_MODULES = Modules("rmqcluster_purges")
 _KNOWN_LOSSES = json_call(function("purges/known_losses"))
 
 

@@ -18,9 +18,9 @@ from rmqcluster.errors import CommandFailed
 
 SAMPLE_SECONDS = 20.0  # 13 s for members that hang, plus the time of the tool that evaluates the expression
 LOAD_SECONDS = 60.0
-_METER = Modules("rmqcluster_meter", "meter/rmqcluster_*", "shared/rmqcluster_code", "shared/rmqcluster_fifo")
+_METER = Modules("rmqcluster_meter_sample", "rmqcluster_code")
 _TAKE = _METER.renamed(function("meter/take"))
-_LOAD = json_answer(_METER.run("rmqcluster_code:copy(rmqcluster_meter, nodes())"))
+_LOAD = json_answer(_METER.run("rmqcluster_code:copy(rmqcluster_meter_sample, nodes())"))
 
 T = TypeVar("T")
 Row = Mapping[str, Any]

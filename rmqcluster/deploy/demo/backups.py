@@ -17,7 +17,8 @@ from rmqcluster.base.config import backup_service, env_file, table
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.base.process.procfs import ProcessId
-from rmqcluster.broker.erlang import json_answer
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.deploy.backups import sealing
@@ -37,7 +38,7 @@ OF_NEW_DEMO = {table.BACKUP.name: "1"}
 _STARTED_WITH = "started.env"  # the settings of the running service
 # Starts its arguments again whenever they end. Both get the signal that stops the service.
 _RESTARTING = 'while :; do "$@"; sleep 2; done'
-_FORGET_RECORD = json_answer(f'rabbit_runtime_parameters:set_global({POINTS_PARAMETER}, <<>>, <<"rmqcluster">>)')
+_FORGET_RECORD = Modules("rmqcluster_parameters").call("set", as_json(POINTS_PARAMETER), "<<>>")
 Values = Mapping[str, str]  # by the variable's name; "" means that it is not set
 
 

@@ -20,7 +20,8 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import Say
 from rmqcluster.broker.conf.endpoints import https
 from rmqcluster.broker.definitions.desired import PARAMETER
-from rmqcluster.broker.erlang import json_answer
+from rmqcluster.broker.erlang import as_json, json_answer
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.http import ApiClosed, ManagementClient
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
@@ -39,7 +40,9 @@ EXITED = "its supervisor exited"
 PROGRESS = {"running": "broker running", "mutual": "confirmed by its peers", "registered": "registered in Redis"}
 CHATTER = (" [info] ", " [notice] ", " [debug] ")  # the levels of the broker's routine log lines
 STAMP_SECONDS = 10.0
-_HAS_STAMP = json_answer(f"rabbit_runtime_parameters:value_global('{PARAMETER}') =/= not_found")
+_HAS_STAMP = json_answer(
+    Modules("rmqcluster_parameters").run(f"rmqcluster_parameters:value({as_json(PARAMETER)}) =/= not_found")
+)
 
 
 @dataclass(frozen=True, slots=True)

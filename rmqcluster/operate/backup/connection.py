@@ -25,7 +25,7 @@ START_SECONDS = 10.0  # more for the first broker, because the VM has to start
 WORK_SECONDS = 60.0  # how long it may then be silent
 EVALUATION_SECONDS = 60.0
 _LENGTH = struct.Struct(">I")
-_MODULES = Modules("rmqcluster_backup", "backup/rmqcluster_*", "shared/rmqcluster_code", "shared/rmqcluster_fifo")
+_MODULES = Modules("rmqcluster_backup")
 # The first packet comes before the modules are compiled, which takes seconds.
 _WORKING = r"""Relay ! {packet, <<16:32, "{\"working\":true}">>}"""
 _EXPRESSION = f"{_WORKING}, {_MODULES.run(called('rmqcluster_backup:serve', 'Relay'))}.".encode()

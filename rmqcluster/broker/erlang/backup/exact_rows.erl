@@ -36,6 +36,6 @@ fun(ExactField, RingField) ->
 
     %% Encodes the rows one by one, and skips those that JSON cannot hold.
     Encoded = fun(Rows) -> lists:join(",", [Text || Row <- Rows, Text <- [catch Json(Row)], is_binary(Text)]) end,
-    base64:encode(iolist_to_binary(["[", Json(rabbit_runtime_parameters:value_global(internal_cluster_id)),
+    base64:encode(iolist_to_binary(["[", Json((fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(internal_cluster_id)),
         [[",[", Encoded(Rows), "]"] || Rows <- [Queues, Exchanges, Bindings]], "]"]))
 end.

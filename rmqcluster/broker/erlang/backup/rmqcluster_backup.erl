@@ -74,7 +74,7 @@ await(Shortfall, Problem, Lowest, Until) ->
 
 %% Returns how far a member is below this share of its memory alarm. If that alarm is disabled, its limit is an atom.
 spare_memory(Node, Share) ->
-    case erpc:call(Node, vm_memory_monitor, get_memory_use, [bytes], 10000) of
+    case rmqcluster_limits:memory(Node, 10000) of
         {Used, Limit} when is_number(Limit) -> round(Share * Limit) - Used;
         _ -> 1 bsl 50
     end.

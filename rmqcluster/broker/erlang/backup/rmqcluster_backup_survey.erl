@@ -9,21 +9,7 @@ run() ->
     Disks = [Disk || Node <- rabbit_nodes:list_running(), Disk <- disk(Node)],
     #{queues => rows(element(2, queues())), disks => Disks, positions => rmqcluster_backup_writer:positions()}.
 
-%% Returns {IsCurrent, Queues}. They are taken from Khepri itself, because a member's cache of it may lack a queue.
-%% IsCurrent is false if this member cannot catch up with the others first, so that it may not know the newest queues.
-queues() ->
-    case catch rabbit_khepri:is_enabled() of
-        true ->
-            Store = rabbit_khepri:get_store_id(),
-            IsCurrent = (catch khepri:fence(Store, answer_ms())) =:= ok,
-            Any = {if_name_matches, any, undefined},
-            try khepri:get_many(Store, rabbit_db_queue:khepri_queue_path(Any, Any), #{favor => low_latency}) of
-                {ok, Found} -> {IsCurrent, [Q || Q <- maps:values(Found), is_tuple(Q)]};
-                _ -> {false, rabbit_amqqueue:list()}
-            catch error:undef -> {IsCurrent, rabbit_amqqueue:list()}  % Its paths were different before RabbitMQ 4.0.
-            end;
-        _ -> {true, rabbit_amqqueue:list()}
-    end.
+queues() -> rmqcluster_queue_records:current(answer_ms()).
 
 %% Returns [VHost, Name, Type, Node, Messages, Bytes] for each queue. The counts are null if it does not answer.
 rows([]) -> [];
@@ -78,5 +64,4 @@ counts(_, Q) ->
 
 %% Returns a member's [Node, FreeBytes, LimitBytes] in a list, which is empty if they are unknown.
 disk(Node) ->
-    Ask = fun(Function) -> erpc:call(Node, rabbit_disk_monitor, Function, [], answer_ms()) + 0 end,
-    try [[Node, Ask(get_disk_free), Ask(get_disk_free_limit)]] catch _:_ -> [] end.
+    [[Node, Free, Limit] || {Free, Limit} <- [catch rmqcluster_limits:disk(Node, answer_ms())], is_number(Free)].

@@ -57,8 +57,8 @@ positions() ->
         end, unfinished()).
 
 unfinished() ->
-    ok = case rabbit_khepri:is_enabled() of true -> khepri:fence(rabbit_khepri:get_store_id(), 10000); false -> ok end,
-    [{Q, Progress} || Q <- rabbit_amqqueue:list(), #{} = Progress <- [progress(Q)]].
+    rmqcluster_metadata:catch_up(10000),
+    [{Q, Progress} || Q <- rmqcluster_queue_records:up(), #{} = Progress <- [progress(Q)]].
 
 progress(Q) -> maps:get(key(), amqqueue:get_options(Q), none).
 
@@ -168,8 +168,7 @@ memory_shortfall(Node, Bytes) -> 3 * Bytes - rmqcluster_backup:spare_memory(Node
 
 %% Returns the bytes that a member's disk lacks. A member that cannot measure its disk has no disk alarm either.
 disk_shortfall(Node) ->
-    Ask = fun(Function) -> erpc:call(Node, rabbit_disk_monitor, Function, [], 10000) end,
-    case [Ask(get_disk_free), Ask(get_disk_free_limit)] of
-        [Free, Limit] when is_number(Free) -> Limit + disk_margin_bytes() - Free;
-        _ -> 0
+    case rmqcluster_limits:disk(Node, 10000) of
+        {Free, Limit} -> Limit + disk_margin_bytes() - Free;
+        unknown -> 0
     end.

@@ -5,7 +5,7 @@ fun(Name, Expected, Own, New) ->
     Swap = fun() ->
         %% Khepri's local copy may lag.
         _ = (catch rabbit_khepri:is_enabled() andalso rabbit_khepri:fence(5000)),
-        Current = case rabbit_runtime_parameters:value_global(Name) of Text when is_binary(Text) -> Text; _ -> <<>> end,
+        Current = case (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(Name) of Text when is_binary(Text) -> Text; _ -> <<>> end,
         case {Current =:= Expected orelse binary:match(Current, Own) =/= nomatch, code:ensure_loaded(rabbit_db_rtparams)} of
             {false, _} -> Current;
             {true, {module, _}} -> _ = rabbit_db_rtparams:set(Name, New), New;

@@ -125,6 +125,6 @@ fun(Only, MarkName, AllowUnknownDisk) ->
         alarms => [[Resource, N] || {{resource_limit, Resource, N}, _} <- rabbit_alarm:get_alarms()],
         default => application:get_env(rabbit, default_queue_type, classic),
         queue_count => map_size(Queues), plugins => Plugins, khepri => Try(fun rabbit_khepri:is_enabled/0),
-        allows_unknown_disk => rabbit_runtime_parameters:value_global(binary_to_atom(AllowUnknownDisk)) =:= true,
-        mark => rabbit_runtime_parameters:value_global(binary_to_atom(MarkName))}
+        allows_unknown_disk => (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(binary_to_atom(AllowUnknownDisk)) =:= true,
+        mark => (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(binary_to_atom(MarkName))}
 end.

@@ -160,7 +160,7 @@ close_direct(Connection, Why) ->
 %% The time in which nobody can use a queue must not count towards its expiry.
 postpone_expiry(VHost) ->
     [rabbit_queue_type:policy_changed(Q)
-        || Q <- rabbit_amqqueue:list(VHost), amqqueue:qnode(Q) =:= node(), setting(<<"expires">>, Q) =/= []].
+        || Q <- rmqcluster_queue_records:up(VHost), amqqueue:qnode(Q) =:= node(), setting(<<"expires">>, Q) =/= []].
 
 %% The callbacks of the channel interceptor, which makes `channel.open` wait for the gate.
 %% The interceptor stays registered until the broker restarts, and does nothing while there is no gate.
@@ -195,7 +195,7 @@ feeders([{resource, VHost, _, _} | _] = Targets) -> feeders(Targets, routes(VHos
 %% Returns the vhost's exchanges, and {Name, Exchange, RoutingKeys} for each queue that dead-letters.
 routes(VHost) ->
     {rabbit_exchange:list(VHost), [{amqqueue:get_name(Q), Exchange, setting(<<"dead-letter-routing-key">>, Q)}
-        || Q <- rabbit_amqqueue:list(VHost), Exchange <- setting(<<"dead-letter-exchange">>, Q)]}.
+        || Q <- rmqcluster_queue_records:up(VHost), Exchange <- setting(<<"dead-letter-exchange">>, Q)]}.
 
 feeders([{resource, VHost, _, _} | _] = Targets, {AllExchanges, Senders}) ->
     Exchanges = upstream(Targets, [], AllExchanges),

@@ -17,6 +17,7 @@
 
 slice_ms() -> 3000.
 answer_ms() -> 20000.
+gauge_ms() -> 2000.
 batch_messages() -> 1000.
 batch_bytes() -> 8 * 1024 * 1024.
 
@@ -258,7 +259,7 @@ await_room(Until) ->
 %% A member that is down, or whose broker is stopped, has none, because it gets no messages anyway.
 obstacles(Node) ->
     try
-        case ask(Node, erlang, whereis, [rabbit_sup]) of
+        case erpc:call(Node, erlang, whereis, [rabbit_sup], gauge_ms()) of
             undefined -> [];
             _ -> memory_obstacles(Node) ++ disk_obstacles(Node)
         end
@@ -269,16 +270,14 @@ obstacles(Node) ->
 
 %% Returns [memory] if the member is close to its memory alarm. If that alarm is disabled, the limit is an atom.
 memory_obstacles(Node) ->
-    {Used, Limit} = ask(Node, vm_memory_monitor, get_memory_use, [bytes]),
+    {Used, Limit} = rmqcluster_limits:memory(Node, gauge_ms()),
     [memory || is_number(Limit), Limit - Used < min(rmqcluster_room:margin_bytes(), Limit * rmqcluster_room:reserve())].
 
 disk_obstacles(Node) ->
-    case [ask(Node, rabbit_disk_monitor, Function, []) || Function <- [get_disk_free, get_disk_free_limit]] of
-        [Free, Limit] when is_number(Free) -> [disk || Free - Limit < rmqcluster_room:margin_bytes()];
-        _ -> [unknown_disk || rabbit_runtime_parameters:value_global(rmqcluster_room:allow_unknown_disk()) =/= true]
+    case rmqcluster_limits:disk(Node, gauge_ms()) of
+        {Free, Limit} -> [disk || Free - Limit < rmqcluster_room:margin_bytes()];
+        unknown -> [unknown_disk || rmqcluster_parameters:value(rmqcluster_room:allow_unknown_disk()) =/= true]
     end.
-
-ask(Node, Module, Function, Arguments) -> erpc:call(Node, Module, Function, Arguments, 2000).
 
 room_stop(Node, silent) ->
     stop_with(silent, "~ts does not say how far it is from its alarms; try again when it answers or is down", [Node]);

@@ -7,21 +7,21 @@
 -export([is_away/1, lookup/1, exists/1, is_old/1, setting/2, declare/2, state/1, settled_count/1, counts/1]).
 -import(rmqcluster_tools, [await/3, catch_up/0, user/0]).
 
-parameter() -> 'rmqcluster_conversion'.  % quoted, or it would be renamed like the module
+parameter() -> <<"rmqcluster_conversion">>.
 
 %% The journal
 
 journal() ->
-    case rabbit_runtime_parameters:value_global(parameter()) of
+    case rmqcluster_parameters:value(parameter()) of
         not_found -> #{<<"queues">> => [], <<"defaults">> => []};
         Journal -> rabbit_data_coercion:to_map(Journal)  % An import turns the map into a list of pairs.
     end.
 
 %% Stores the journal and checks that it reads back the same, or deletes it if it is empty.
 save(#{<<"queues">> := [], <<"defaults">> := []}) ->
-    _ = rabbit_runtime_parameters:clear_global(parameter(), user());
+    rmqcluster_parameters:clear(parameter());
 save(Journal) ->
-    ok = rabbit_runtime_parameters:set_global(parameter(), Journal, user()),
+    rmqcluster_parameters:set(parameter(), Journal),
     Journal = journal().
 
 %% Returns the vhost's entries in the journal, as far as the mandate (rmqcluster_mandate) covers them.

@@ -23,7 +23,7 @@ survey(#{<<"names">> := Names, <<"pause_ms">> := PauseMs}) ->
 %% Returns the findings about each classic or quorum queue of the vhost that is neither exclusive nor auto-delete.
 %% Their fields are those of `QueueSurvey` in broker/node/conversion_steps.py.
 queues(VHost, Names, PauseMs) ->
-    Queues = [Q || Q <- rabbit_amqqueue:list(VHost), amqqueue:get_exclusive_owner(Q) =:= none,
+    Queues = [Q || Q <- rmqcluster_queue_records:up(VHost), amqqueue:get_exclusive_owner(Q) =:= none,
         not amqqueue:is_auto_delete(Q),
         lists:member(amqqueue:get_type(Q), [rabbit_classic_queue, rabbit_quorum_queue])],
     Samples = lists:zip(Queues, in_parallel(fun sample/1, Queues)),

@@ -12,20 +12,8 @@ install(Nodes) ->
 everywhere(Function, Arguments) ->
     in_parallel(fun(Node) -> erpc:call(Node, rmqcluster_fence, Function, Arguments, 20000) end, [node() | nodes()]).
 
-%% Waits until this member's copy of Khepri is up to date. With Mnesia it does nothing.
-%% Reads from Khepri are local, and could otherwise miss what another member has just written.
-catch_up() ->
-    rabbit_khepri:is_enabled()
-        andalso catch_up(rabbit_khepri:get_store_id(), erlang:function_exported(khepri, fence, 2)).
-
-catch_up(Store, true) ->
-    ok = khepri:fence(Store, 10000);
-catch_up(Store, false) ->  % RabbitMQ 3.13 has no khepri:fence/2.
-    Query = {erlang, is_tuple, []},
-    {ok, _, Leader} = ra:consistent_query({Store, node()}, Query, 10000),
-    Applied = fun(Server) -> {ok, {{Index, _}, _}, _} = ra:local_query(Server, Query, 10000), Index end,
-    Goal = Applied(Leader),
-    await(fun() -> Applied({Store, node()}) >= Goal end, "the metadata of ~ts lags behind", [node()]).
+%% Waits until this member knows what the others have just written to the metadata.
+catch_up() -> rmqcluster_metadata:catch_up(10000).
 
 %% Returns the outermost records of this name in a process's state. Their positions differ between releases.
 find(Name, Record) when element(1, Record) =:= Name -> [Record];

@@ -6,7 +6,7 @@ fun(Field, Renewals) ->
     [rabbit_runtime_parameters:set_global(Name,
          if is_map(Value) -> Value#{Field => New}; true -> lists:keystore(Field, 1, Value, {Field, New}) end,
          <<"rmqcluster">>)
-     || [Name, Old, New] <- Renewals, Value <- [rabbit_runtime_parameters:value_global(binary_to_atom(Name, utf8))],
+     || [Name, Old, New] <- Renewals, Value <- [(fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(binary_to_atom(Name, utf8))],
         lists:member({Field, Old}, Pairs(Value))],
     null
 end.

@@ -3,7 +3,7 @@
 %% because an operator may have created another of the same name.
 %% A record that is stored in parts gives no items here; the comparison of the definitions finds its leftovers.
 fun() ->
-    Fields = case rabbit_runtime_parameters:value_global(rmqcluster) of Record when is_list(Record) ->
+    Fields = case (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(rmqcluster) of Record when is_list(Record) ->
         Record; _ -> [] end,
     Exists = fun
         ([<<"account">>, _, Name]) -> {ok, User} = rabbit_auth_backend_internal:lookup_user(Name),

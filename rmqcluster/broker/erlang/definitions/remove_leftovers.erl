@@ -42,7 +42,7 @@ fun(Items) ->
             ok = rabbit_vhost:delete(Name, ActingUser) end,
 
     Kept = [Item || Item <- Items, try _ = Remove(Item), false catch _:_ -> true end],
-    Record = rabbit_runtime_parameters:value_global(rmqcluster),
+    Record = (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(rmqcluster),
     Made = proplists:get_value(<<"made">>, Record, []) -- (Items -- Kept),
     _ = rabbit_runtime_parameters:set_global(rmqcluster,
         lists:keystore(<<"made">>, 1, Record, {<<"made">>, Made}), ActingUser),

@@ -52,7 +52,7 @@ check(Prefix, VHost) ->
         IsOurs = fun(Policy) -> is_ours(Prefix, proplists:get_value(name, Policy)) end,
         {Ours, Others} = lists:partition(IsOurs, rabbit_policy:list_op(VHost)),
         Sources = [Policy || Policy <- Others, fits_quorum_queues(Policy)],
-        Queues = fun() -> [facts(Prefix, Q, Sources) || Q <- rabbit_amqqueue:list(VHost),
+        Queues = fun() -> [facts(Prefix, Q, Sources) || Q <- rmqcluster_queue_records:up(VHost),
                                                         amqqueue:get_type(Q) =:= rabbit_quorum_queue] end,
         {Wanted, Spared} = rmqcluster_deliveries_plan:wanted(Prefix, [as_map(Policy) || Policy <- Sources], Queues),
         case rmqcluster_deliveries_plan:steps([as_map(Policy) || Policy <- Ours], Wanted) of
@@ -116,7 +116,7 @@ has_missed_a_policy(VHost) ->
     end,
     lists:any(fun(Q) -> IsStale(Q, amqqueue:get_policy(Q), Policies)
                             orelse IsStale(Q, amqqueue:get_operator_policy(Q), OperatorPolicies) end,
-              rabbit_amqqueue:list(VHost)).
+              rmqcluster_queue_records:up(VHost)).
 
 take(VHost, {set, #{name := Name, pattern := Pattern, priority := Priority, scope := Scope, definition := Keys}}) ->
     ok = rabbit_policy:set_op(VHost, Name, Pattern, maps:to_list(Keys), Priority, Scope, <<"rmqcluster">>);

@@ -25,7 +25,7 @@ fun(ExchangeLinks, IsStopping) ->
 
     LinkSupervisor = whereis(rabbit_federation_exchange_link_sup_sup),
     HasLastingName = fun() ->
-        rabbit_runtime_parameters:value_global(cluster_name) =/= not_found orelse rabbit_nodes:all() =:= [node()]
+        (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(cluster_name) =/= not_found orelse rabbit_nodes:all() =:= [node()]
     end,
     is_pid(LinkSupervisor) andalso HasLastingName() andalso begin
         Running = ExchangeLinks(),

@@ -8,7 +8,7 @@ fun() ->
         _ ->
             #{count => length(Statuses),
               cluster_name => rabbit_nodes:cluster_name(),
-              is_named => rabbit_runtime_parameters:value_global(cluster_name) =/= not_found,
+              is_named => (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(cluster_name) =/= not_found,
               is_named_at_boot => application:get_env(rabbit, cluster_name) =/= undefined,
               drain_disconnects => erlang:function_exported(rabbit_federation_exchange_link, reconnect_all, 0)}
     end

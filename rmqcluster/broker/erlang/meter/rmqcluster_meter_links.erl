@@ -33,7 +33,7 @@ defined_federation_links() ->
 federated(VHost) ->
     [Exchange || is_pid(whereis(rabbit_federation_exchange_link_sup_sup)), Exchange <- rabbit_exchange:list(VHost),
         rabbit_federation_exchange:active_for(Exchange) =/= none]
-    ++ [Queue || is_pid(whereis(rabbit_federation_queue_link_sup_sup)), Queue <- rabbit_amqqueue:list(VHost),
+    ++ [Queue || is_pid(whereis(rabbit_federation_queue_link_sup_sup)), Queue <- rmqcluster_queue_records:up(VHost),
         lists:member(amqqueue:get_type(Queue), [rabbit_classic_queue, rabbit_quorum_queue]),
         rabbit_federation_queue:active_for(Queue)].
 

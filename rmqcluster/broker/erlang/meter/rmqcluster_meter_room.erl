@@ -19,10 +19,7 @@ read(WeighsQueues, Before) ->
     Sum = fun(Key) -> lists:sum([map_get(Key, Replica) || Replica <- maps:values(Unflushed)]) end,
     System = ra_system:fetch(quorum_queues),
     LogBytes = attempt(fun() -> log_bytes(System) end),
-    Room = #{disk_free => integer(fun rabbit_disk_monitor:get_disk_free/0),
-             disk_limit => integer(fun rabbit_disk_monitor:get_disk_free_limit/0),
-             memory_used => integer(fun vm_memory_monitor:get_process_memory/0),
-             memory_limit => integer(fun vm_memory_monitor:get_memory_limit/0),
+    Room = (rmqcluster_limits:gauges())#{
              log_bytes => LogBytes, log_limit => log_limit(System, LogBytes, Sum(entries)),
              unflushed_memory => Sum(memory), live_bytes => Sum(live),
              bounded_streams => bounded_streams(),
@@ -39,8 +36,6 @@ read(WeighsQueues, Before) ->
     end.
 
 %% Returns the result of Read as an integer, or null if it fails or is no number.
-integer(Read) -> attempt(fun() -> trunc(Read()) end).
-
 %% Returns [Used, Limit] for file descriptors, or null if they cannot be counted. Each socket is also one of Erlang's
 %% ports, which have a limit of their own. If that is closer, it is returned instead.
 descriptors() ->
@@ -166,7 +161,7 @@ disk_bytes(Queue, State) -> attempt(fun() -> element(1, footprint(amqqueue:get_t
 %% Growth is measured against a baseline of up to ten minutes ago. The first call has none, and its Rows are null.
 footprints(State, Baselines) ->
     Now = now_ms(),
-    Sizes = maps:from_list([{amqqueue:get_name(Queue), Size} || Queue <- rabbit_amqqueue:list(),
+    Sizes = maps:from_list([{amqqueue:get_name(Queue), Size} || Queue <- rmqcluster_queue_records:up(),
         {_, _} = Size <- [attempt(fun() -> footprint(amqqueue:get_type(Queue), Queue, State) end)]]),
     case Baselines of
         [] -> {null, [{Now, Sizes}]};

@@ -38,8 +38,7 @@ take(#{<<"mark">> := IntendedParameter} = Options) ->
       exchanges => exchanges(ByResource, Readings, Members),
       clients => clients(Readings, Open, Flows), limits => limits(Readings, Open),
       links => links(Readings, Running),
-      intended => attempt(fun() ->
-          as_map(rabbit_runtime_parameters:value_global(binary_to_atom(IntendedParameter))) end)}.
+      intended => attempt(fun() -> as_map(rmqcluster_parameters:value(IntendedParameter)) end)}.
 
 %% Converts a parameter's value, which may be made of property lists, to maps.
 as_map(Value) -> rabbit_json:decode(iolist_to_binary(rabbit_json:encode(Value))).
@@ -87,16 +86,11 @@ reported(Readings) ->
 queues(Readings, #{rows := Counts, consumers := Consumers}, ByResource) ->
     Notable = maps:from_keys([Name || {Name, _} <- maps:keys(ByResource)]
         ++ [Name || {_, #{room := #{footprints := [_ | _] = Rows}}} <- Readings, #{resource := Name} <- Rows], true),
-    [{Queue, queue(Queue, LeaderAndRow, maps:get(Name, Consumers, 0), ByResource)} || Queue <- all_queues(),
+    [{Queue, queue(Queue, LeaderAndRow, maps:get(Name, Consumers, 0), ByResource)} || Queue <- rmqcluster_queue_records:all(),
         Name <- [amqqueue:get_name(Queue)], {_, Row} = LeaderAndRow <- [maps:get(Name, Counts, {<<>>, unknown})],
         Row =/= empty orelse is_map_key(Name, Notable), type(amqqueue:get_type(Queue)) =/= other].
 
 with_loss(Row, Name, Losses) -> case Losses of #{Name := DeadEnd} -> Row#{lost_at => DeadEnd}; _ -> Row end.
-
-%% Returns the records of all queues. Mnesia lists a classic queue whose member is down only among the durable ones.
-all_queues() ->
-    Durable = case rabbit_khepri:is_enabled() of true -> []; false -> ets:tab2list(rabbit_durable_queue) end,
-    maps:values(maps:from_list([{amqqueue:get_name(Queue), Queue} || Queue <- Durable ++ rabbit_db_queue:get_all()])).
 
 type(rabbit_quorum_queue) -> quorum;
 type(rabbit_classic_queue) -> classic;

@@ -9,7 +9,7 @@ fun(FoundingVHost) ->
     ListNodes = fun(New, Old) -> case erlang:function_exported(rabbit_nodes, New, 0) of
         true -> rabbit_nodes:New(); false -> rabbit_nodes:Old() end end,
     Names = fun(Nodes) -> [atom_to_binary(Node, utf8) || Node <- Nodes] end,
-    Parameter = fun(Name) -> case rabbit_runtime_parameters:value_global(Name) of
+    Parameter = fun(Name) -> case (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(Name) of
         not_found -> null; Value -> Value end end,
     Users = [proplists:get_value(user, User) || User <- rabbit_auth_backend_internal:list_users()],
 

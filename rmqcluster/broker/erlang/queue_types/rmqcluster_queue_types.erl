@@ -93,7 +93,7 @@ type(Type) -> [{<<"x-queue-type">>, longstr, Type}].
 existing_type(Resource) ->
     case local_type(Resource) of
         none ->
-            _ = (catch rabbit_khepri:is_enabled() andalso khepri:fence(rabbit_khepri:get_store_id(), answer_ms())),
+            _ = (catch rmqcluster_metadata:catch_up(answer_ms())),
             local_type(Resource);
         Type -> Type
     end.
@@ -148,5 +148,5 @@ has_namesake({resource, VHost, _, Name}) ->
 %% before its alarm. The memory in use does not count: a passing backlog must not leave a queue with one copy for good.
 %% It fails early in a boot, which the caller takes for an unknown answer.
 has_room() ->
-    Fitting = (vm_memory_monitor:get_memory_limit() - broker_bytes()) / 2 / replica_bytes(),
+    Fitting = (rmqcluster_limits:memory_limit() - broker_bytes()) / 2 / replica_bytes(),
     ets:info(ra_state, size) + 1 =< max(replicas_min(), Fitting).

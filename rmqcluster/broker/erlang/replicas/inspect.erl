@@ -170,7 +170,7 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
           auto_delete => amqqueue:is_auto_delete(Queue), mirrored => IsMirrored(Queue), ids => Ids(Queue)} end,
 
     OnPurpose = maps:from_list([{VHost, [Name || Name <- Names, is_binary(Name)]}
-        || Mark <- [rabbit_runtime_parameters:value_global(OnPurposeParameter)], is_list(Mark),
+        || Mark <- [(fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(OnPurposeParameter)], is_list(Mark),
         {VHost, Names} <- Mark, is_binary(VHost), is_list(Names)]),
 
     Reconciles = application:get_env(rabbit, quorum_membership_reconciliation_enabled, false) =:= true,
@@ -221,8 +221,8 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
     %% policymaker can write these parameters, so the expressions also check their types.
     Migration = try
         Get = fun proplists:get_value/2,
-        [_ | _] = Journal = rabbit_runtime_parameters:value_global(MigrationParameter),
-        Report = lists:append([Stored || [_ | _] = Stored <- [rabbit_runtime_parameters:value_global(ReportParameter)],
+        [_ | _] = Journal = (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(MigrationParameter),
+        Report = lists:append([Stored || [_ | _] = Stored <- [(fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(ReportParameter)],
             Get(<<"user">>, Stored) =:= Get(<<"user">>, Journal)]),
         [<<(Get(<<"source">>, Journal))/binary>>, [<<SourceVHost/binary>> || SourceVHost <- Get(<<"names">>, Journal)],
          proplists:get_value(<<"total">>, Report, 0) + 0,
@@ -234,9 +234,9 @@ fun(OnNodes, RoundSource, ReadParts, ReadPlugins, ReadProvisioned, ReadStranded,
         version => list_to_binary(rabbit_misc:version()),
         drained => [Member || Member <- Running, rabbit_maintenance:is_being_drained_local_read(Member)],
         backup => case catch iolist_to_binary(rabbit_json:encode(
-            rabbit_runtime_parameters:value_global(rmqcluster_backup))) of
+            (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(rmqcluster_backup))) of
             Backup when is_binary(Backup), byte_size(Backup) < 16384 -> Backup; _ -> <<>> end,
-        points => case catch rabbit_runtime_parameters:value_global(rmqcluster_points) of
+        points => case catch (fun(ParameterKey) -> case catch rabbit_runtime_parameters:value_global(atom_to_binary(ParameterKey)) of ParameterValue when is_tuple(ParameterValue); ParameterValue =:= not_found -> rabbit_runtime_parameters:value_global(ParameterKey); ParameterValue -> ParameterValue end end)(rmqcluster_points) of
             Points when is_binary(Points), byte_size(Points) < 16384 -> Points; _ -> <<>> end,
         without_type_choice => [Node || {Node, {ok, {error, not_found}}} <- lists:zip(Asked, Interceptors)],
         on_purpose => OnPurpose, migration => Migration,
