@@ -27,6 +27,7 @@ RESTART = Boot(Purpose.DATA, "c1")
 GRACE_SECONDS = Policy().grace_seconds
 IS_BACK = "rabbit_boot_state:get() =:= ready andalso length(rabbit_nodes:list_running()) =:= 3"
 RENAME_TERM = "persistent_term:put({1}, persistent_term:get({0})), persistent_term:erase({0})"
+KEPT_IDENTITY = "{rmqcluster_code, rmqcluster_stale_identity}"
 
 
 @contextmanager
@@ -269,12 +270,12 @@ def test_a_replica_that_has_diverged_is_named_and_rebuilt(brokers):
         fill(on, "diverged", OLD)
     old = directory(away, "diverged")
     server = ra_name(away, "diverged")
-    evaluate(away, RENAME_TERM.format("rmqcluster_stale_identity", "hidden"))  # it now cannot ask the others
+    evaluate(away, RENAME_TERM.format(KEPT_IDENTITY, "hidden"))  # it now cannot ask the others
     with cut_off(away, others), channel(others[0]) as on:
         redeclare(on, "diverged")
     await_true(away, f"element(1, ra:members({{local, {{{server}, node()}}}}, 500)) =:= ok")
     assert directory(away, "diverged") == old
-    evaluate(away, RENAME_TERM.format("hidden", "rmqcluster_stale_identity"))
+    evaluate(away, RENAME_TERM.format("hidden", KEPT_IDENTITY))
     evaluate(away, "rmqcluster_stale ! {nodeup, node()}")
 
     def to_rebuild():
