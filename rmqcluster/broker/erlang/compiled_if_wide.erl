@@ -2,10 +2,10 @@
 %% it once, and keeps it as Module. In a smaller one, compiling would cost more than it saves, so it is interpreted.
 %% Load is load.erl.
 fun(Load, Module, Source, QueuesMin) ->
-    Sources = fun() ->
-        [iolist_to_binary(io_lib:format("-module(~s). -export([value/0]). value() -> ~s", [Module, Source]))] end,
+    Rows = fun() -> [{Module, [Module], base64:encode(zlib:compress(
+        io_lib:format("-module(~s). -export([value/0]). value() -> ~s", [Module, Source])))}] end,
     %% If the compiler fails, as it does without a free file descriptor, the interpreter still gives the answer.
-    _ = erlang:module_loaded(Module) orelse (catch rabbit_amqqueue:count() >= QueuesMin andalso Load(Module, Sources)),
+    _ = erlang:module_loaded(Module) orelse (catch rabbit_amqqueue:count() >= QueuesMin andalso Load(Rows())),
     case erlang:module_loaded(Module) of
         true -> Module:value();
         false ->
