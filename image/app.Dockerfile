@@ -28,5 +28,5 @@ WORKDIR /app
 USER rabbitmq
 ENTRYPOINT ["rmqcluster", "worker"]
 HEALTHCHECK NONE
-# Rolling update from 0.18.2: tells the next deploy that the workers have no file that git ignores.
+# Stored format: tells the next deploy that the workers have no file that git ignores.
 LABEL rmqcluster.app-follows-git=yes

@@ -82,14 +82,14 @@ class CookieRotation:
         return list(unswitched)
 
     def _cookie_of(self, node: str) -> Secret | None:
-        """Return the cookie that the node accepts, or None. Raises OperationRefused if its release cannot switch."""
+        """Return the cookie that the node accepts, or None. Raises OperationRefused if it cannot switch."""
         for cookie in self._candidates:
             with suppress(CommandFailed):
                 if self._brokers.has_keyring(node, cookie):
                     return cookie
                 raise OperationRefused(
-                    f"{node} does not run under this release of rmqcluster, so it cannot follow a change of the "
-                    "cookie. Update or restart the members first, with the cookie that they have",
+                    f"{node} does not run under rmqcluster, so it cannot follow a change of the cookie. "
+                    "Restart it as a member first, with the cookie that it has",
                     code=NO_KEYRING,
                 )
         return None

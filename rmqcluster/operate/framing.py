@@ -56,7 +56,7 @@ def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") 
                 replies.append(_framed(REPLY, operator.read()))
             elif kind == PROGRESS:
                 operator.progress(int(payload))
-                replies.append(_framed(REPLY, NOTE))  # Rolling update from 0.18.2: it sends notes only after this
+                replies.append(_framed(REPLY, b""))  # the program waits for this before it goes on
             elif kind == NOTE:
                 operator.note(printable(payload.decode(errors="replace")))
             else:

@@ -16,7 +16,7 @@ from rmqcluster.tasks import calls, explanation, transactions, waiting
 from rmqcluster.tasks.application.app_env import CONNECT_LATER
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.deploys import ProjectPlan
-from rmqcluster.tasks.errors import DatabaseUnavailable, TaskFailed
+from rmqcluster.tasks.errors import TaskFailed
 from rmqcluster.tasks.outcomes import TaskId, TaskOutcome, result_of
 from rmqcluster.tasks.pooling import CONNECTIONS, checked_size
 from rmqcluster.tasks.storage import catalog, deletion, origin, projects, records, roles, selection
@@ -25,7 +25,7 @@ from rmqcluster.tasks.storage.database import Connection, audit_line, configured
 from rmqcluster.tasks.storage.schema import ACCEPT
 from rmqcluster.tasks.storage.selection import SelectedTasks, TaskFilter
 from rmqcluster.tasks.storage.steps import Statement
-from rmqcluster.tasks.storage.submit import TaskBatch, batch_of, check_readable, store, submit_all, submit_one
+from rmqcluster.tasks.storage.submit import TaskBatch, batch_of, store, submit_all, submit_one
 from rmqcluster.tasks.thread_pool import ThreadedPool
 from rmqcluster.tasks.transactions import submit_all_now, submit_now
 
@@ -155,8 +155,6 @@ class Tasks:
     def _defer(self, call: calls.Call) -> list[str]:
         """Check the tasks now, have them stored when Django's open transactions commit, and return their ids."""
         batch = self._pool.run(batch_of(call.submission, call.payloads))
-        with suppress(DatabaseUnavailable):  # The sender deals with an outage.
-            self._pool.run(check_readable(batch))
         self._sender.submit(batch, self._destination(), call.on_commit)
         return list(batch.ids)
 

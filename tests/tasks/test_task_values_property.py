@@ -179,17 +179,7 @@ def test_a_key_tells_such_arguments_apart(echoing, first, second):
         echoing.submit(echo, second, key="k")
 
 
-def test_what_old_workers_would_fail_is_refused_while_a_scheduler_of_0_18_leads(filled, echoing):
-    filled.query(f"update scheduler set leader = '{UUID(int=7).hex}'")
-    try:
-        assert echoing.map(echo, [[1], UUID(int=7), "rmqcluster-values/2 "])
-        with pytest.raises(OperationRefused, match="update the schedulers"):
-            echoing.map(echo, [[1], (1,)])
-    finally:
-        filled.query("update scheduler set leader = ''")
-    assert filled.query("select count(*) from task") == [(3,)]
-
-
+BEFORE_EXACT_VALUES = "24dcc2d9"  # 0.18.2
 OLD_VALUES = """[(1, 2), {7: 3, None: 1, 0.5: 2}, [Status.ODD, Size.M], ("~a", UUID(int=7), bytearray(b"a"), {1: 2})]"""
 OLD_APPLICATION = f"""
 import sys
@@ -207,8 +197,8 @@ with Tasks(sys.argv[1]) as tasks:
 
 
 @pytest.mark.ci
-def test_the_tasks_of_the_last_release_keep_their_keys_and_get_results_that_it_reads(filled, echoing, tmp_path):
-    release = releases.unpack(releases.PREVIOUS, tmp_path)
+def test_the_stored_tasks_of_0_18_keep_their_keys_and_get_results_that_it_reads(filled, echoing, tmp_path):
+    release = releases.unpack(BEFORE_EXACT_VALUES, tmp_path)
     ids = releases.python(release, os.environ, "-c", OLD_APPLICATION, filled.url).split()
     values = [(1, 2), {7: 3, None: 1, 0.5: 2}, [Status.ODD, Size.M], ("~a", UUID(int=7), bytearray(b"a"), {1: 2})]
 

@@ -69,9 +69,7 @@ def as_request(applications: Sequence[Account] | None) -> dict[str, Any]:
     """Return the fields of a request that has these accounts."""
     if applications is None:
         return {}
-    passwords = ((account, account.password.value) for account in applications)
-    # Rolling update from 0.18.2: it expects the password twice.
-    return {"applications": [[account.name, account.vhost, text, text] for account, text in passwords]}
+    return {"applications": [[account.name, account.vhost, account.password.value] for account in applications]}
 
 
 def from_request(request: Mapping[str, Any]) -> tuple[Account, ...] | None:

@@ -36,7 +36,7 @@ class CookieSwitch:
         self._remote = Remote(settings, environment, secret)
 
     def has_keyring(self, node: str, cookie: Secret) -> bool:
-        """Tell whether the node's supervisor reads a keyring, and so can follow a switch. Earlier releases do not."""
+        """Tell whether the node has a keyring, and so can follow a switch. One without a supervisor has none."""
         return self._evaluate(node, cookie, json_answer(f"{_KEYRING} =/= false")) is True
 
     def write_keyring(self, node: str, cookie: Secret, listed: Sequence[Secret]) -> None:

@@ -55,7 +55,7 @@ def show(target: StackTarget, part: str) -> int:
         return show_redis(lambda *arguments: inside.run(REDIS, redis_cli(*arguments)))
     if part == POSTGRES:
         return show_postgres(lambda *arguments: inside.run(POSTGRES, postgres_tool("psql", *arguments)))
-    status = inside.rmqcluster("status", "--stack")
+    status = inside.rmqcluster("status")
     say((status.out or status.err).rstrip())
     try:
         click.echo(f"\n{target.ask(ContentsRequest())['text']}")

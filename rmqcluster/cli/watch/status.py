@@ -42,7 +42,7 @@ watch_option = click.option(
 def _name_stack(context: click.Context, _option: click.Parameter, stack: str | None) -> None:
     """Record the stack that `--stack` names, if it has a value.
 
-    Rolling update from 0.18.2: its manager passes the option to a member without a value, which does nothing.
+    Rolling update from 0.19.0: its manager passes the option to a member without a value, which does nothing.
     """
     if stack is not None and stack != NO_STACK:
         name_stack(context, stack)

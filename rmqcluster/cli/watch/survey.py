@@ -93,9 +93,7 @@ def surveyed(
     With `transient`, only count those nodes' transient messages.
     """
     if transient:
-        counts = transient_messages(session, transient)
-        # Rolling update from 0.18.2: its commands read "transient", and its members answer only for the last node.
-        return {"transient_by_node": counts, "transient": counts.get(transient[-1])}
+        return {"transient_by_node": transient_messages(session, transient)}
     if reloading:
         return {"unanswered": reload_certificates(session, reloading)}
     if login:

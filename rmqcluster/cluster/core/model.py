@@ -140,7 +140,7 @@ class Announcement:
     progress: tuple[WorkProgress, ...] = ()  # its own long boot, and the copies that it follows
     was_killed_before: bool | None = None  # as in `BrokerState`; None if unknown
     applications: str = ""  # the hashes of its other settings and its applications' accounts
-    release: str = ""  # the version of rmqcluster that it runs; "" from 0.18.2 and before
+    release: str = ""  # the version of rmqcluster that it runs; "" if that is unknown
     unfinished_rollout: str | None = None  # lease holder only: describes the last rollout, if that stopped half-way
 
     @property

@@ -55,7 +55,8 @@ class FreshLogin(CredentialProvider):
     def log_in(self, connection: Any) -> None:
         """Log in on a new connection. If that is refused, try the password with the marks of its file.
 
-        Rolling update from 0.18.2: its `redis-start.sh` gives Redis a byte order mark or carriage return too.
+        Stored format: a stack's directory may still have the `redis-start.sh` of 0.18.2 or before, since `init` keeps
+        the files that are there. That script gives Redis a byte order mark or carriage return too.
         """
         try:
             connection.on_connect()

@@ -31,11 +31,6 @@ from rmqcluster.cluster.store.fields import REMARK_LIMIT, REMARKS_LIMIT, Malform
 VERSION = 2
 VALUE_LIMIT_BYTES = 64 * 1024
 MAC = ',"mac":"'
-# Rolling update from 0.18.2: without these fields, it takes the writer for a release that is older than itself.
-_CONSTANT_FIELDS: dict[type, dict[str, object]] = {
-    Announcement: {"renews_operations": True},
-    WorkloadReport: {"later_unchecked": (), "checks_dead_letters": True},
-}
 
 Plain = int | float | str | list[Any]  # stored in the field `value`
 Signed = (
@@ -143,7 +138,6 @@ def _dump(value: Signed, until: float | None) -> str:
     """Encode `value` as JSON with its format version and expiry, but without a signature."""
     content = {"value": value} if isinstance(value, int | float | str | list) else _plain(value)
     content |= _remark_fields(value) if isinstance(value, Announcement) else {}
-    content |= _CONSTANT_FIELDS.get(type(value), {})
     expiry = {} if until is None else {"until": round(until, 3)}
     return json.dumps({"v": VERSION, **content, **expiry}, separators=(",", ":"), default=_plain)
 

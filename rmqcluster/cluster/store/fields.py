@@ -32,7 +32,7 @@ from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointsRecor
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import MemberCount, OnlyCopies, SingleCopies
-from rmqcluster.cluster.core.remarks import QueueNote, RemarkPart, read_blocker, read_hold, read_note
+from rmqcluster.cluster.core.remarks import RemarkPart, read_blocker, read_hold, read_note
 from rmqcluster.cluster.core.risks import BackupFacts, TlsState
 
 NAMES_LIMIT = 256  # the most node names that are read: a cluster's members, with room for other nodes
@@ -159,14 +159,12 @@ def _build_announcement(
     Its *remarks* (the hold, the queue notes and the findings) are stored as texts, with their kinds and parts in
     parallel fields. They are put together again here.
     """
-    notes: list[QueueNote] = []
-    for name in ("notes", "later_notes"):  # Rolling update from 0.18.2: it has some kinds in `later_notes`.
-        kinds, parts = _pop_parallel_list(fields, name, "kind"), _pop_parallel_list(fields, name, "part")
-        notes += map(read_note, fields.pop(name, ()), kinds, parts)
+    kinds, parts = _pop_parallel_list(fields, "notes", "kind"), _pop_parallel_list(fields, "notes", "part")
+    notes = tuple(map(read_note, fields.pop("notes", ()), kinds, parts))
     kinds = _pop_parallel_list(fields, "findings", "kind")
     findings = tuple(map(read_blocker, fields.pop("findings", ()), kinds))
     hold = None if held is None else read_hold(held, held_kind, held_parts)
-    return Announcement(held=hold, notes=tuple(notes), findings=findings, **fields)
+    return Announcement(held=hold, notes=notes, findings=findings, **fields)
 
 
 def _pop_parallel_list(fields: dict[str, Any], name: str, attribute: str) -> Any:
@@ -272,10 +270,10 @@ _ANNOUNCEMENT = record(
         word: "seen_cluster_id",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
-        _remarks: "notes findings later_notes",
-        _short_texts: "hosts covers notes_kinds findings_kinds later_notes_kinds stuck_queues",
+        _remarks: "notes findings",
+        _short_texts: "hosts covers notes_kinds findings_kinds stuck_queues",
         remark_parts: "held_parts",
-        each(remark_parts, REMARKS_LIMIT): "notes_parts later_notes_parts",
+        each(remark_parts, REMARKS_LIMIT): "notes_parts",
         _tls: "tls",
         progress_list: "progress",
         login_checks: "logins",

@@ -29,11 +29,6 @@ BYTES_MAX = 2 * 1024 * 1024
 _KINDS = frozenset(kind.value for kind in reports.WarningKind)
 
 
-def _with_later_gaps(unchecked: Any, later_unchecked: Any = (), **fields: Any) -> reports.WorkloadReport:
-    """Build the report. Rolling update from 0.18.2: it has some of its gaps in a second field."""
-    return reports.WorkloadReport(unchecked=unchecked + later_unchecked, **fields)
-
-
 def _name(value: object) -> str:
     """Validate a name from the broker, such as a queue's. It is not escaped, because it has to equal the broker's."""
     if not isinstance(value, str):
@@ -116,7 +111,7 @@ _account = record(
 )
 _unchecked = record(reports.Unchecked, {_of_known_kinds(one_of(reports.WarningKind)): "kinds", _sentence: "reason"})
 read = record(
-    _with_later_gaps,
+    reports.WorkloadReport,
     {
         number: "serial omitted",
         seconds: "at",
@@ -127,5 +122,4 @@ read = record(
         each(_queue): "queues",
         each(_account): "accounts",
     },
-    later={each(_unchecked): "later_unchecked"},
 )

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from rmqcluster.tasks.client import Tasks
     from rmqcluster.tasks.definition import Definition
 
-# Rolling update from 0.18.2: a revision without this file may hold databases and what git ignores.
+# Stored format: a revision without this file is from 0.18.2 or before, and may hold databases and what git ignores.
 FOLLOWS_GIT = "follows-git"
 SQLITE_SUFFIXES = (".db", ".sqlite", ".sqlite3")
 SQLITE_HEADER = b"SQLite format 3\0"

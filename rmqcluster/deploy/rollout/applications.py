@@ -16,7 +16,7 @@ def settled(o: Observed) -> Observed:
     """Move each seat's `applications` to its `definitions`, or to its `differences` if the cluster cannot take them."""
 
     def adjusted(seat: Seat) -> Seat:
-        if o.survey.takes_applications is False:
+        if o.survey.takes_definitions is False:
             return replace(seat, differences=(*seat.differences, *seat.applications), applications=())
         return replace(seat, definitions=(*seat.definitions, *seat.applications), applications=())
 
@@ -42,7 +42,7 @@ def without_applied_passwords(o: Observed) -> Observed:
 
 def options(o: Observed) -> tuple[str, ...]:
     """Return the option with which `provision` gets the wanted applications, if it can."""
-    return (OPTION,) if o.deployment.has_applications and o.survey.takes_applications else ()
+    return (OPTION,) if o.deployment.has_applications and o.survey.takes_definitions else ()
 
 
 def provision_input(arguments: Sequence[str], variables: Mapping[str, str], definitions: bytes) -> bytes:

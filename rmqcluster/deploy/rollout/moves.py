@@ -343,7 +343,7 @@ def _define(o: Observed, _step: Step, _done: list[NextMove]) -> NextMove:
     """Apply the definitions, once the cluster has compared them and no operation runs."""
     if o.definitions is None:
         return _failing(o) or Await(o.survey.lacking or "the cluster is not provisioned yet")
-    if o.deployment.has_applications and o.survey.takes_applications is None:
+    if o.deployment.has_applications and o.survey.takes_definitions is None:
         return _failing(o) or Await(o.survey.lacking or "the cluster is not provisioned yet")
     arguments = (*definitions.arguments(o.definitions), *applications.options(o))
     return Await(o.survey.operation) if o.survey.operation else Define(arguments)

@@ -143,7 +143,7 @@ class Observer:
                 answer = document(self._platform.invoke(("survey", *options), ANSWER_SECONDS))
             except RmqclusterError:
                 answer = {}
-            counts |= {nodes[-1]: answer.get("transient"), **answer.get("transient_by_node", {})}
+            counts |= {nodes[-1]: None, **answer.get("transient_by_node", {})}
         return [loss for node, name in names.items() for loss in transient.losses_of(name, counts[node])]
 
     def stop_losses(self) -> list[str]:

@@ -64,7 +64,7 @@ class Survey:
     is_refused_by_redis: bool = False  # Redis answers, but not to the login that the members have
     progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
     full_queues: str = ""  # names the queues that refuse publishers at their limit
-    takes_applications: bool | None = False  # like `takes_definitions`, for the applications' accounts
+    takes_applications: bool | None = False  # Rolling update from 0.19.0: a copy of `takes_definitions` that it reads
     no_type_choice: str = ""  # warns of the members that do not choose the types of queues
     beside_alarms: str = ""  # while there is an alarm: what else is wrong, that the alarm does not explain
     has_unfinished_rollout: bool = False  # the history has no end of the last one
@@ -83,7 +83,7 @@ class Survey:
 
 def unanswered(why: str) -> Survey:
     """Return the survey of a cluster that could not be asked, for the reason `why`."""
-    return Survey(lacking=why, unsettled=why, takes_definitions=None, takes_applications=None)
+    return Survey(lacking=why, unsettled=why, takes_definitions=None)
 
 
 def survey_of(sources: Sources) -> Survey:
@@ -106,7 +106,7 @@ def survey_of(sources: Sources) -> Survey:
         provisioned=_is_provisioned(sources),
         adopting=is_pending(sources.store.announcements.values() if sources.store else ()),
         takes_definitions=_takes_definitions(sources),
-        takes_applications=_takes_applications(sources),
+        takes_applications=_takes_definitions(sources),
         single_copies=largest_in_words(status.single_copies) if status.single_copies else "",
         alarms=picture.alarms if known_views(sources) else None,
         doubt=claims_of(picture).doubt,
@@ -149,20 +149,14 @@ def _beside_alarms(sources: Sources, picture: Picture) -> str:
 def _takes_definitions(sources: Sources) -> bool | None:
     """Tell whether definitions can be applied without a restart, or return None if no broker's stamp is known yet.
 
-    They cannot during an adoption, or while a member runs an earlier release, which announces no `origin`.
+    They cannot during an adoption.
     """
     announcements = sources.store.announcements.values() if sources.store else ()
-    if is_pending(announcements) or not all(announcement.origin for announcement in announcements):
+    if is_pending(announcements):
         return False
     # `covers` records which files the stamp stands for. If it is empty, as after a first provisioning that
     # failed, only a restart can bring in another file.
     return next((bool(announcement.covers) for announcement in announcements if announcement.stamp is not None), None)
-
-
-def _takes_applications(sources: Sources) -> bool | None:
-    """Tell the same of the applications' accounts, which a member of an earlier release does not announce."""
-    announcements = sources.store.announcements.values() if sources.store else ()
-    return all(announcement.applications for announcement in announcements) and _takes_definitions(sources)
 
 
 def _is_blank(sources: Sources) -> bool:

@@ -40,7 +40,7 @@ from rmqcluster.tasks.application import app_files, app_packages, app_project
 from rmqcluster.tasks.application.app_packages import PackageLists
 
 INPUTS_LABEL = "rmqcluster.app-inputs"  # on an image: the hash of all that it was built from
-# Rolling update from 0.18.2: an image without this label may hold databases and what git ignores.
+# Stored format: an image without this label is from 0.18.2 or before, and may hold databases and what git ignores.
 FOLLOWS_GIT_LABEL = "rmqcluster.app-follows-git"
 BUILD_SECONDS = 3600.0
 SHOWN_LINES = 25

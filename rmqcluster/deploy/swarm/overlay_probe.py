@@ -3,8 +3,7 @@
 The mode `check` runs in a member's container. It takes one round, and exits with `DOUBTFUL` if anything looks wrong.
 The mode `measure` runs as a job on each host, and prints the probes that keep failing.
 
-Rolling update from 0.18.2: either side may be of that release, which has no request for this. So the path and the modes
-have to stay.
+The manager and the container may be of different releases, so the path and the modes have to stay.
 """
 
 import os

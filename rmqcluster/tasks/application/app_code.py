@@ -98,8 +98,8 @@ def select(
 def check_nothing_lost(source: Path, code: AppCode, deployed: Iterable[str]) -> None:
     """Raise OperationRefused if the workers would lose files without the user having decided so.
 
-    Rolling update from 0.18.2: that release also deployed what `_NEWLY_LEFT_OUT` names, and tasks may need some of
-    that. `deployed` has the relative paths of the files that it gave the workers.
+    Stored format: the workers keep their files through an update. Releases up to 0.18.2 also deployed what
+    `_NEWLY_LEFT_OUT` names, and tasks may need some of that. `deployed` has the relative paths of those files.
     """
     had = {path for file in map(Path, deployed) for path in (file, *file.parents)}
     lost = [path for path, reason in code.left_out.items() if reason in _NEWLY_LEFT_OUT and path in had]

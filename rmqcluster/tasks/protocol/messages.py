@@ -33,7 +33,6 @@ LOG_SECONDS = 2.0  # how long a task runs before its log is first sent, and the 
 LOGS_MAX = 100  # logs in one report
 # The optional features that a worker can list in the `abilities` of its report:
 VALUES = "values/2"  # it reads payloads in the exact version of the extended form (see `values.py`)
-FIRST_VALUES = "values"  # Rolling update from 0.18.2: its schedulers ask for this, for the first version.
 CONCURRENCY = "concurrency"  # it runs several tasks in one slot
 RESERVED_OFFERS = "reserved-offers"  # it accepts offers that already reserve the task for it
 # It supports idempotent tasks. For those, it sends a report as soon as it has reconnected. So if its reply

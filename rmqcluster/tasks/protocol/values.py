@@ -233,7 +233,8 @@ def _encoded(value: object, pack: Callable[[bool], Any], subject: str) -> bytes:
 def _earlier_result(function: _Function, value: object, subject: str) -> bytes | None:
     """Encode a result with the conversions that its submitter expects, or return None if it would lose an entry.
 
-    Rolling update from 0.18.2: its applications cannot read the exact version, and take a tuple as a list.
+    Stored format: a task that a release up to 0.18 submitted may still wait. Its submitter cannot read the exact
+    version, and takes a tuple as a list.
     """
     data = _plain(value, subject) or PREFIX + _json(_packed(function, "return", value, Unpacker(), (object,)), subject)
     try:

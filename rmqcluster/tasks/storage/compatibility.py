@@ -19,21 +19,20 @@ from rmqcluster.tasks.storage.steps import Statement, Steps
 if TYPE_CHECKING:
     from rmqcluster.tasks.definition import Definition
 
-# For 0.1.0, which fails on any other key in the table `definition`. Never add a key here; it belongs in the
-# extension.
+# Stored format: the keys in the table `definition`. Never add a key here; it belongs in the extension.
 FIRST_KEYS = (
     *("run", "priority", "tier", "memory_bytes", "cpu_seconds", "wall_seconds", "processes", "retries"),
     *("backoff_seconds", "schedule", "missed", "most_at_once", "most_per_minute"),
 )
-# For 0.1.0: the executable that it sees in a definition which it would run wrongly. No worker has that file, so
-# the task waits. `PROGRAM` is SQL for a definition's executable without this placeholder.
+# Stored format: releases up to 0.19.0 put this executable, and a `most_at_once` of -1, into the table `definition` for
+# a task that 0.1.0 could not run. `PROGRAM` is SQL for a definition's executable without this placeholder.
 UNKNOWN_PROGRAM = "needs-a-newer-rmqcluster-scheduler"
 PROGRAM = f"coalesce(nullif(content->>'run', '{UNKNOWN_PROGRAM}'), '')"
 # For backups of 0.1.0, as long as those can be restored. Their dump does not have this table, so restoring it
 # would leave the current extensions in place.
 BEFORE_RESTORE = "drop table if exists definition_extension;\n"
-# For 0.1.0: a database that only it has used has no side tables. `query` then joins these empty relations
-# instead.
+# Stored format: a database of 0.1.0 has no side tables until a scheduler starts. `query` then joins these empty
+# relations instead.
 IS_EXTENDED = "to_regclass('definition_extension') is not null"
 _EMPTY = {
     "definition_extension": "(select '' as name, 0 as version, null::jsonb as content limit 0)",
@@ -77,27 +76,22 @@ def query(statement: Statement, *, after: Sequence[Statement] = ()) -> Steps[lis
 def may_read(table: str) -> Steps[bool]:
     """Tell whether the table exists and this role may read it.
 
-    This is for 0.7.0, whose schedulers neither create the later side tables nor grant rights on them.
+    Stored format: a database of 0.7.0 lacks the later side tables, and the rights on them, until a scheduler starts.
     """
     [row] = yield Statement("select has_table_privilege(to_regclass(%s), 'select') as may_read", (table,))
     return bool(row.may_read)
 
 
 def first_content(definition: "Definition") -> dict[str, Any]:
-    """Return the settings that go into the table `definition`, which a scheduler of 0.1.0 reads.
-
-    That release could not run the tasks correctly if they have a function, an environment or secrets. It then gets a
-    `most_at_once` below 0, so that it offers no more of them, and an executable that no worker has.
-    """
-    content = {key: getattr(definition, key) for key in FIRST_KEYS}
-    return content if definition.needs is None else content | {"run": UNKNOWN_PROGRAM, "most_at_once": -1}
+    """Return the settings that go into the table `definition`."""
+    return {key: getattr(definition, key) for key in FIRST_KEYS}
 
 
 def extension(definition: "Definition", before: "Definition | None", switches: object) -> Statement:
     """Return the statement that stores a definition's extension.
 
-    That has the later settings, and the true values of the two that `first_content` may replace. `before` is the
-    definition that was stored until now, and `switches` is the list of that name in its extension.
+    That has the later settings, and the true values of the two for which a stored row may have placeholders. `before`
+    is the definition that was stored until now, and `switches` is the list of that name in its extension.
     """
     later = _later_content(definition) | {"run": definition.run, "most_at_once": definition.most_at_once}
     was_function = bool((before or definition).function)

@@ -64,7 +64,6 @@ _PARTS = {"fits": _FITS, "definitions": DEFINITIONS, "is_defined": catalog.IS_DE
 _INSERT = _TEMPLATE.format(**_PARTS, admitted="select")
 _INSERT_UNIQUE = _TEMPLATE.format(**_PARTS, admitted=unique_keys.TAKE)
 _WITH_KEY = "select id, payload from task where definition = %s and key = %s"
-_EARLIER_LEADER = Statement("select 1 as found from scheduler where leader ~ '^[0-9a-f]{32}$'")
 # Sent before a large batch. A plan that was made while `task` was small would read that whole table to check the
 # foreign key of each history line.
 _REPLAN = Statement("discard plans")
@@ -171,7 +170,6 @@ def store(batch: TaskBatch) -> Steps[bool]:
     that PostgreSQL would read differently.
     """
     submission = batch.submission
-    yield from check_readable(batch)
     for option, naive in submission.naive_times().items():
         [row] = yield Statement("select %s::timestamptz as as_stored", (naive,))
         check_same_zone(option, naive, row.as_stored)
@@ -191,19 +189,6 @@ def store(batch: TaskBatch) -> Steps[bool]:
     if not rows or not rows[0].fits:
         raise WrongArgument(_misfit(submission, rows[0] if rows else None))
     return bool(rows[0].is_new)
-
-
-def check_readable(batch: TaskBatch) -> Steps[None]:
-    """Raise OperationRefused if the leader might give one of these payloads to a worker that cannot read it.
-
-    Rolling update from 0.18.2: its schedulers take the exact form for plain JSON, and its workers fail such a task.
-    """
-    is_exact = any(batch.joined.startswith(EXACT_PREFIX, int(start) - 1) for start in batch.starts)
-    if is_exact and (yield _EARLIER_LEADER):
-        raise OperationRefused(
-            f"the arguments of {batch.submission.name} have a tuple, an enum or a key that is not text, which needs "
-            "schedulers of 0.19 or later, so nothing was submitted; update the schedulers first"
-        )
 
 
 def first_history_values(by: str) -> dict[str, Any]:

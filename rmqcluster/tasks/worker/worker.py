@@ -31,7 +31,6 @@ from rmqcluster.client.servers import Servers
 from rmqcluster.tasks.protocol.bundles import BUNDLE, MESSAGES_MAX, packed, unpacked
 from rmqcluster.tasks.protocol.messages import (
     CONCURRENCY,
-    FIRST_VALUES,
     IDEMPOTENT,
     RESERVED_OFFERS,
     VALUES,
@@ -70,7 +69,7 @@ LAST_WORDS_SECONDS = 5.0  # how long after the drain the worker still tries to s
 OFFERS_HEARTBEAT_SECONDS = 8  # A broker requeues a hung worker's offers after two to three times this AMQP heartbeat.
 NO_COPIES_SECONDS = 600.0  # how long results go without a copy after one was refused
 PREFETCH = 10
-ABILITIES = (FIRST_VALUES, VALUES, CONCURRENCY, RESERVED_OFFERS, IDEMPOTENT)
+ABILITIES = (VALUES, CONCURRENCY, RESERVED_OFFERS, IDEMPOTENT)
 DISK_FULL = "takes no tasks while its disk is full"
 
 

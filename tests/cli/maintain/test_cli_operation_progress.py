@@ -185,7 +185,7 @@ def test_a_switch_of_the_cookie_gives_the_code_of_its_refusal(bench: Bench, run:
     code, document, said = run("switch-cookie", "--plan", "--json")
 
     assert (code, json.loads(document)) == (1, {"code": "no-keyring"})
-    assert "cannot follow a change of the cookie" in said  # what a rollout of 444c79a or 3e90991c reads
+    assert "cannot follow a change of the cookie" in said
 
 
 def test_a_silent_redis_is_borne(bench: Bench, run: Run, quick: None, monkeypatch: pytest.MonkeyPatch) -> None:

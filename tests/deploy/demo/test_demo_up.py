@@ -42,7 +42,8 @@ def demo(rig, monkeypatch):  # noqa: F811
 
     def survey(arguments):
         if any(argument.startswith("--transient=") for argument in arguments):
-            return Completed(0, json.dumps({"transient": rig.transient}).encode())
+            counts = {argument.partition("=")[2]: rig.transient for argument in arguments if "=" in argument}
+            return Completed(0, json.dumps({"transient_by_node": counts}).encode())
         rig.notes.append(tuple(arguments))
         members = {f"rmq{one.number}@localhost": SurveyedMember(one.is_up, one.is_up) for one in rig.demo.nodes}
         return Completed(0, json.dumps(asdict(Survey(members, tuple(members)))).encode())

@@ -63,7 +63,6 @@ class World:
         self.pending, self.is_spread = set(pending), True
         self.classic = {}  # queue -> member
         self.transient = {}  # member -> its answer to `survey --transient`, or None if it gives none
-        self.counts_for_others = True  # unlike 0.18.2
         self.counted_by = []
         self.stored, self.note = "", ""
         self.as_deployed = False
@@ -221,9 +220,7 @@ class World:
         counts = {node: self.transient.get(node.partition("@")[2], []) for node in nodes}
         if counts[nodes[-1]] is None:
             return Completed(69)
-        answer = {"transient": counts[nodes[-1]]}
-        if self.counts_for_others:
-            answer["transient_by_node"] = {node: queues for node, queues in counts.items() if queues is not None}
+        answer = {"transient_by_node": {node: queues for node, queues in counts.items() if queues is not None}}
         return Completed(0, json.dumps(answer).encode())
 
     def invoke(self, arguments, seconds):

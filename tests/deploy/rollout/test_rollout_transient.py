@@ -43,13 +43,9 @@ def test_the_plan_names_each_loss_and_marks_its_restart(make_plan):
     assert "m3: its transient messages could not be counted" in plan_text(plan)
 
 
-@pytest.mark.parametrize(
-    ("counts_for_others", "silent", "asked"),
-    [(True, (), ["m3"]), (True, ("m1",), ["m3", "m1"]), (True, ("m3",), ["m3", "m2"]), (False, (), ["m3", "m2", "m1"])],
-)
-def test_one_member_counts_for_all_that_answer_it(counts_for_others, silent, asked):
+@pytest.mark.parametrize(("silent", "asked"), [((), ["m3"]), (("m1",), ["m3", "m1"]), (("m3",), ["m3", "m2"])])
+def test_one_member_counts_for_all_that_answer_it(silent, asked):
     world = edited(m2=waiting(cache=7), **dict.fromkeys(silent))
-    world.counts_for_others = counts_for_others
 
     assert consents(world.plan()) == dict.fromkeys(("m2", *silent), Consent.DISCARD)
     assert world.counted_by == asked

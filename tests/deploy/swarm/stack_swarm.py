@@ -47,7 +47,6 @@ class FakeSwarm(FakeEngine):
     rejects: str = ""  # a task whose description has these words
     takes_definitions: bool = False
     transient: list | None = field(default_factory=list)  # the queues with such messages, on any member
-    takes_applications: bool = False
     logged_in: Completed = field(default_factory=lambda: Completed(0, b"1", b""))
 
     @property
@@ -147,7 +146,8 @@ class FakeSwarm(FakeEngine):
             self.changes.append(" ".join(arguments[:2]))
             return Completed(0)
         if arguments[-1].startswith("--transient="):
-            return Completed(0, json.dumps({"transient": self.transient}).encode())
+            counts = {argument.partition("=")[2]: self.transient for argument in arguments[1:]}
+            return Completed(0, json.dumps({"transient_by_node": counts}).encode())
         tasks = {f"rabbit@{name}": self.running[name][:1] for name in MEMBERS if name in self.there}
         members = {
             node: SurveyedMember(one[0].runs, one[0].runs, instance=one[0].id) if one else SurveyedMember()
@@ -155,7 +155,7 @@ class FakeSwarm(FakeEngine):
         }
         lacking = next((f"{node} is missing" for node, one in members.items() if not one.ready), "")
         found = Survey(members, tuple(members), "rabbit@rabbitmq1", "", lacking, lacking, provisioned=True)
-        found = replace(found, takes_definitions=self.takes_definitions, takes_applications=self.takes_applications)
+        found = replace(found, takes_definitions=self.takes_definitions)
         return Completed(0, json.dumps(asdict(found)).encode())
 
     def post(self, kind, found, spec, **options):

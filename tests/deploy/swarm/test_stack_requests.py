@@ -60,15 +60,3 @@ def test_a_job_ends_with_its_answer_or_its_error(tmp_path):
 
     code, error = last_line("-m", remote.MODULE, json.dumps({"version": 1, "kind": "later"}))
     assert (code, "does not know the request later" in error) == (1, True)
-
-
-@pytest.mark.ci
-def test_the_previous_release_can_still_ask_for_a_move(tmp_path):
-    """Rolling update from 0.18.2: its command lines."""
-    identity = json.dumps({"RABBITMQ_NODENAME": "rabbit@a", "RABBITMQ_MNESIA_BASE": str(tmp_path)})
-    program = ("-m", "rmqcluster.deploy.relocation", identity)
-
-    assert json.loads(last_line(*program, "inspect")[1])["role"] == "nothing"
-    assert last_line(*program, "release", "a-token")[0] == 0
-    code, error = last_line(*program, "hand_over", "127.0.0.1", "1", str(tmp_path / "no-key"))
-    assert (code, "No such file" in error) == (1, True)

@@ -199,7 +199,7 @@ def test_tasks_that_share_slots_are_reported_and_drained_by_the_slot(rig: Rig) -
     """A task that finds all seats taken is given back."""
     for number in range(7):
         rig.reply(offer(number, "nap", b"[600]", concurrency=3))
-    abilities = ("values", "values/2", "concurrency", "reserved-offers", "idempotent")
+    abilities = ("values/2", "concurrency", "reserved-offers", "idempotent")
     rig.reported(shared_slots=("nap", "nap"), abilities=abilities)
     wait_until(lambda: len(rig.worker._assignments.running) == 6 and rig.of(Release), PATIENCE_SECONDS, "six run")
     rig.worker.stop()

@@ -96,7 +96,6 @@ class WorkloadWarning:
     remedy: tuple[RemedyStep, ...] = ()
     member: str = ""  # the member whose answer is needed to check the warning
     queues: tuple[Subject, ...] = ()  # the queues that cause an alarm, the main cause first
-    basis: str = ""  # Rolling update from 0.18.2: always empty, but it rejects a report without this field.
     pause_seconds: float = 0.0  # the warning ends once its cause has been seen to be absent for longer than this
     id: str = ""  # stays the same for as long as the warning lasts
     since: float = 0.0  # when it was raised

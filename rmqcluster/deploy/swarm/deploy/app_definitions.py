@@ -41,7 +41,7 @@ _CONFINED = (
     "--user=65534",
     "--cap-drop=ALL",
 )
-# Rolling update from 0.18.2: the schedulers' image may be of that release, which has no request for this.
+# This runs in the schedulers' image, which may be of another release, so it uses only names that all of them have.
 _VALIDATE = """
 import sys
 from rmqcluster.errors import ConfigurationError

@@ -39,7 +39,7 @@ def passwords(stack, monkeypatch):
         applied.update(wanted)
         return Completed(0, b"{}")
 
-    stack.takes_definitions = stack.takes_applications = True
+    stack.takes_definitions = True
     monkeypatch.setattr(Probe, "follow", follow)
     return applied
 
@@ -59,8 +59,8 @@ def test_a_new_application_restarts_no_member(stack, passwords, run):
     assert changes(stack, run, "up") == []
 
 
-def test_members_of_an_earlier_release_restart_for_it(stack, passwords, run):
-    stack.takes_applications = False
+def test_members_that_take_no_definitions_restart_for_it(stack, passwords, run):
+    stack.takes_definitions = False
     ENV.write_text(ENV.read_text() + BLOG)
     assert sorted(changes(stack, run, "up")) == [f"deploy rabbitmq{number}" for number in (1, 2, 3)]
 

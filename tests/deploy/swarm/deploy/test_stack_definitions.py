@@ -5,6 +5,7 @@ from dataclasses import asdict
 
 import pytest
 
+from rmqcluster.base.config.applications import received
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.cli.rollout import PlanOptions, agree
 from rmqcluster.deploy.rollout.definitions import arguments
@@ -13,7 +14,7 @@ from rmqcluster.deploy.swarm.deploy.platform import Probe
 from rmqcluster.errors import OperationRefused
 from tests.deploy.swarm.deploy.rollout_rig import ROLLED, operator, swarm  # noqa: F401
 
-APPLIED = "provision --edits-only --no-conversion --no-discards --yes --json"
+APPLIED = "provision --edits-only --no-conversion --no-discards --yes --json --with-applications"
 ROW = {"action": "add", "cause": "edit", "section": "queues", "name": "/fog q", "text": "add queue /fog q"}
 
 
@@ -25,7 +26,8 @@ class Cluster:
         self.applied = self.file.read_bytes(), "--quorum-vhosts=none"
         self.plan, self.failure = DefinitionsPlan((ROW,), is_due=True), None
 
-    def follow(self, source, words, content, say):
+    def follow(self, source, words, handed, say):
+        _, content = received(handed)
         if "--plan" in words:
             plan = DefinitionsPlan() if self.applied == (content, words[2]) else self.plan
             return Completed(0, json.dumps({"definitions": asdict(plan)}).encode())
@@ -64,7 +66,9 @@ def test_taking_an_edit_back_is_applied_though_the_members_have_that_file(cluste
 
 def test_the_quorum_setting_restarts_no_member(cluster):
     cluster.plan = DefinitionsPlan((ROW,), is_due=True, conversion=("Convert:",))
-    assert cluster.user.up(RMQCLUSTER_QUORUM_VHOSTS="all") == ["provision --edits-only --no-discards --yes --json"]
+    assert cluster.user.up(RMQCLUSTER_QUORUM_VHOSTS="all") == [
+        "provision --edits-only --no-discards --yes --json --with-applications"
+    ]
     assert "[converts queues]" in str(cluster.user.said)
     assert cluster.applied[1] == "--quorum-vhosts=all"
 
@@ -124,6 +128,6 @@ def test_an_edit_that_discards_messages_is_marked_and_may_then_do_so(cluster):
     discard = {"vhost": "/fog", "queue": "q", "messages": 290, "text": "queue /fog q loses 290"}
     cluster.edit()
     cluster.plan = DefinitionsPlan((ROW,), is_due=True, discards=(discard,))
-    assert cluster.user.up() == ["provision --edits-only --no-conversion --yes --json"]
+    assert cluster.user.up() == ["provision --edits-only --no-conversion --yes --json --with-applications"]
     assert "[discards messages]" in str(cluster.user.said)
     assert "queue /fog q loses 290" in str(cluster.user.said)
