@@ -86,6 +86,7 @@ class Checker:
     def flushed(self) -> None:
         """Redis forgot; the checker does not."""
         self.acts.flushed()
+        self.queues.flushed()
 
     def _begins(self, process: "SimProcess", action: StartOperation) -> None:
         self.links.begins(process, action)

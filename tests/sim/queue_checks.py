@@ -16,30 +16,42 @@ if TYPE_CHECKING:
 class QueueChecker:
     def __init__(self, world: "World") -> None:
         self.world = world
-        self._unnoticed: set[str] = set()  # members that last booted with an old copy which nobody could tell
+        self._lost_generations: dict[str, int] = {}  # how new each disk had been when Redis last lost data
+        self._unnoticed: dict[str, set[str]] = {}  # by old copy that nobody could tell: its witnesses, all down
+
+    def flushed(self) -> None:
+        """Redis has lost its data, or was restored."""
+        for node, disk in self.world.disks.items():
+            self._lost_generations[node] = max((disk.generation or 0, *self._remembered(node).values()))
 
     def boots(self, disk: "SimDisk") -> None:
         """Note the limit of S8: Redis has lost its record, and every member that has seen the newer disk is down."""
-        self._unnoticed.discard(disk.node)
+        self._unnoticed.pop(disk.node, None)
         if disk.db is None or not disk.db.old or disk.generation is None:
             return
         redis = self.world.state
         in_redis, _ = redis.values.get(redis.keys.generation(disk.node), (0, None))
-        witnesses = {
-            node
-            for node, other in self.world.disks.items()
-            if other.marker is not None and dict(other.marker.generations).get(disk.node, 0) > disk.generation
-        }
+        has_lost_record = in_redis <= disk.generation < self._lost_generations.get(disk.node, 0)
+        witnesses = {node for node, generation in self._remembered(disk.node).items() if generation > disk.generation}
         running = {process.node for process in self.world.running()}
-        if in_redis <= disk.generation and witnesses and witnesses.isdisjoint(running):
-            self._unnoticed.add(disk.node)
+        if has_lost_record and witnesses and witnesses.isdisjoint(running):
+            self._unnoticed[disk.node] = witnesses
+
+    def returns(self, node: str) -> None:
+        """The limit ends for each old copy of which this member is a witness."""
+        self._unnoticed = {old: witnesses for old, witnesses in self._unnoticed.items() if node not in witnesses}
+
+    def _remembered(self, node: str) -> dict[str, int]:
+        """The generation of `node` that each member's disk has recorded."""
+        markers = {name: disk.marker for name, disk in self.world.disks.items() if disk.marker is not None}
+        return {name: dict(marker.generations).get(node, 0) for name, marker in markers.items()}
 
     def elected(self, queue: SimQueue, node: str, log: Log, voters: Collection[str]) -> None:
         if log < queue.confirmed and not queue.destroyed:
-            if self._unnoticed.isdisjoint(voters):
+            if self._unnoticed.keys().isdisjoint(voters):
                 lost = queue.confirmed[1] - log[1]
                 raise Violation("S8", f"{node} leads {queue.name} without {lost} messages that were confirmed")
-            queue.destroyed = True
+            queue.confirmed = queue.confirmed_before = log  # Only this loss is excused.
             self.world.kernel.log("queues", f"{queue.name} has lost messages to an old copy without a witness")
 
     def grown(self, cluster: "Cluster", queue: SimQueue, node: str) -> None:

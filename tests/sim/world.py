@@ -167,6 +167,7 @@ class World:
                 self._end_twin(one)
         process = SimProcess(self, node, self.disks[node], f"{node[7:]}#{self._runs}")
         self.processes[node] = process
+        self.checker.queues.returns(node)
         self.kernel.log(process.instance, "starts")
         return process
 
