@@ -10,8 +10,10 @@ from enum import StrEnum, auto
 from typing import Any
 
 from rmqcluster.base.amounts import mebibytes
+from rmqcluster.base.reports import known_fields
 
 SPARE_SHARE = 0.1  # of the data's size, for what arrives during the copy
+_NEEDED = ("role", "token", "size_bytes", "free_bytes", "has_archives", "unmovable")
 
 
 class Role(StrEnum):
@@ -37,7 +39,10 @@ class DataCopy:
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> "DataCopy":
-        return cls(**{**document, "role": Role(document["role"])})
+        """Read the report of any release. Raises KeyError if it lacks a field without which a move could lose data."""
+        if missing := [name for name in _NEEDED if name not in document]:
+            raise KeyError(", ".join(missing))
+        return cls(**known_fields(cls, document) | {"role": Role(document["role"])})
 
     @property
     def is_marked(self) -> bool:

@@ -88,7 +88,10 @@ def inspect(end: MoveEnd) -> DataCopy:
     line = run(end, MoveAction.INSPECT)
     try:
         return DataCopy.from_json(parse_json(line))
-    except (ValueError, KeyError, TypeError):
+    except KeyError as error:
+        advice = "Use the release of rmqcluster that the member runs"
+        raise CommandFailed(f"{end.name}: its report lacks {error.args[0]}, so nothing can move. {advice}") from None
+    except (ValueError, TypeError):
         raise CommandFailed(f"{end.name}: its report did not arrive. Try again") from None
 
 

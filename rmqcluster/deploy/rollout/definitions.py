@@ -4,9 +4,10 @@ The parameter `o` holds the reports of the platform and of the cluster. A *seat*
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import fields, replace
+from dataclasses import replace
 from typing import Any
 
+from rmqcluster.base.reports import known_fields
 from rmqcluster.base.text import printable
 from rmqcluster.deploy.rollout.model import Consent, DefinitionsPlan, Observed, RolloutPlan, Seat, Step, StepKind
 
@@ -135,13 +136,22 @@ def arguments(plan: DefinitionsPlan) -> tuple[str, ...]:
 
 
 def from_json(document: Mapping[str, Any]) -> DefinitionsPlan:
-    """Read the output of `provision --plan --json`, and ignore the fields that a later release may have added.
+    """Read the output of `provision --plan --json` of any release. Raises KeyError or TypeError if it is malformed.
 
-    Raises KeyError or TypeError if it is malformed.
+    Only the rows are required. If the report does not tell of discards, conversions or removals, the operator agrees to
+    none, and `arguments` then forbids them.
     """
-    json_values = {field.name: document["definitions"][field.name] for field in fields(DefinitionsPlan)}
+    report = document["definitions"]
+    if_unknown = {
+        "is_due": True,  # applying them again does no harm
+        "can_correct": any(row["cause"] == "drift" for row in report["rows"]),
+        "may_fill_queues": True,
+        "removes": False,  # this and the next are the operator's consent, and no facts
+        "corrects": False,
+    }
     values: dict[str, Any] = {
-        name: tuple(value) if isinstance(value, list) else value for name, value in json_values.items()
+        name: tuple(value) if isinstance(value, list) else value
+        for name, value in known_fields(DefinitionsPlan, if_unknown | report).items()
     }
     return DefinitionsPlan(**values)
 

@@ -62,7 +62,7 @@ def _send(platform: Platform, listener: str, address: str) -> MessageCheck:
     answer = platform.invoke(("survey", "--message", listener, address), ANSWER_SECONDS)
     try:
         result = document(answer)["message"]
-        return MessageCheck(MessageOutcome(result["outcome"]), str(result["detail"]))
+        return MessageCheck(MessageOutcome(result["outcome"]), str(result.get("detail", "")))
     except (KeyError, TypeError, ValueError):
         return _untested(last_words(answer) if answer.code else "the test gave no result")
 

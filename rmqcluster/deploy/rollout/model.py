@@ -215,7 +215,7 @@ class DefinitionsPlan:
     # For each queue that would lose waiting messages, or may: its vhost, queue, messages (None if unknown) and text.
     discards: tuple[Mapping[str, Any], ...] = ()
     correction_discards: tuple[Mapping[str, Any], ...] = ()  # the same, for the case that the drift is corrected too
-    counts_discards: bool = True  # Rolling update from 0.19.0: its commands require this field; always True
+    counts_discards: bool | None = True  # Rolling update from 0.19.0: its commands require this field, and ignore it
     may_fill_queues: bool = False  # a queue may have reached a new limit, at which it refuses publishers
 
 

@@ -58,7 +58,7 @@ def plan(o: Observed) -> RolloutPlan:
         ),
         warnings=(*upgrade.warnings(o), *_first_start_warnings(o), *definitions_plan.warnings, *doubts),
         definitions=o.definitions,
-        follows_unfinished=o.survey.has_unfinished_rollout,
+        follows_unfinished=o.survey.has_unfinished_rollout is True,
         not_compared=not_compared,
     )
 

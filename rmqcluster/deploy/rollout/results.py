@@ -44,7 +44,7 @@ def validation_findings(said: Completed, directory: object) -> tuple[list[str], 
     """Return the problems and warnings that `validate --json` has printed about the files in `directory`."""
     try:
         report = document(said)
-        return list(map(str, report["problems"])), list(map(str, report["warnings"]))
+        return list(map(str, report["problems"])), list(map(str, report.get("warnings", ())))
     except (KeyError, TypeError):
         return [f"the files in {directory} could not be validated: {last_words(said)}"], []
 

@@ -1,14 +1,15 @@
 """The cluster's own report on its members, reduced to what a rollout needs for its decisions. Pure.
 
 The `survey` command runs inside the cluster, and prints the result of `survey_of` as JSON. The rollout reads that with
-`from_json`. The two may be of different releases.
+`from_json`. The two may be of different releases, so a flag that the report lacks is None.
 """
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from rmqcluster.base.commands import from_member
+from rmqcluster.base.reports import known_fields
 from rmqcluster.cluster.core.adoption import is_pending
 from rmqcluster.cluster.core.logins import LoginCheck
 from rmqcluster.cluster.core.operations import in_words
@@ -25,19 +26,24 @@ from rmqcluster.cluster.status.single_copies import largest_in_words, type_choic
 from rmqcluster.cluster.status.summary import NOT_CAUGHT_UP, summarise
 from rmqcluster.cluster.store.fields import Malformed, login_checks, progress_list
 
+_REASONS_TO_WAIT = ("operation", "lacking", "unsettled", "beside_alarms")
+# Without these fields of the survey and of each member, it is unknown whether a member may be stopped.
+_NEEDED = (*_REASONS_TO_WAIT, "adopting")
+_NEEDED_OF_MEMBER = ("ready", "drained")
+
 
 @dataclass(frozen=True, slots=True)
 class SurveyedMember:
     """What the cluster reports about one member."""
 
     serves: bool | None = False  # its broker runs as part of the cluster; None if that is unknown
-    ready: bool = False  # it serves, has a heartbeat, and is registered
-    drained: bool = False
+    ready: bool | None = False  # it serves, has a heartbeat, and is registered
+    drained: bool | None = False
     version: str | None = None
     instance: str = ""  # unique to one run of its supervisor
     state: str = ""  # for display, with its trouble if it has any
     failure: str = ""  # why it will not come up by itself
-    is_forgotten: bool = False  # it is held because the cluster has removed it
+    is_forgotten: bool | None = False  # it is held because the cluster has removed it
     logins: tuple[LoginCheck, ...] | None = None  # empty if its check is off; None if that is unknown
     was_killed_before: bool | None = None  # its previous broker did not finish its shutdown
 
@@ -54,20 +60,22 @@ class Survey:
     lacking: str = ""  # why no member may be stopped now
     unsettled: str = ""  # why the cluster is not healthy at its configured size
     provisioned: bool | None = None  # do the brokers have the accounts that all members are configured with?
-    adopting: bool = False  # an existing cluster is being taken over, and the operator has yet to run `adopt`
+    adopting: bool | None = False  # an existing cluster is being taken over, and the operator has yet to run `adopt`
     # can definitions be applied without a restart? None if that is not known yet
     takes_definitions: bool | None = False
     single_copies: str = ""  # names the durable queues that have one copy, and are unavailable without its member
     alarms: tuple[str, ...] | None = None  # such as "disk rabbit@a"; None if they are unknown
     doubt: str = ""  # says what is not known about clients
-    alarm_withholds_replicas: bool = False  # only replicas are `lacking`, and none is added while the alarm lasts
-    is_refused_by_redis: bool = False  # Redis answers, but not to the login that the members have
+    alarm_withholds_replicas: bool | None = (
+        False  # only replicas are `lacking`, and none is added while the alarm lasts
+    )
+    is_refused_by_redis: bool | None = False  # Redis answers, but not to the login that the members have
     progress: tuple[WorkProgress, ...] = ()  # the copies and the long boots that are under way
     full_queues: str = ""  # names the queues that refuse publishers at their limit
     takes_applications: bool | None = False  # Rolling update from 0.19.0: a copy of `takes_definitions` that it reads
     no_type_choice: str = ""  # warns of the members that do not choose the types of queues
     beside_alarms: str = ""  # while there is an alarm: what else is wrong, that the alarm does not explain
-    has_unfinished_rollout: bool = False  # the history has no end of the last one
+    has_unfinished_rollout: bool | None = False  # the history has no end of the last one
 
     def member(self, node: str) -> SurveyedMember:
         """Return the report on this node.
@@ -225,22 +233,23 @@ def _exited(picture: Picture) -> dict[str, SurveyedMember]:
 
 
 def from_json(document: Mapping[str, Any]) -> Survey:
-    """Read the output of `rmqcluster survey`. A field that its release lacks keeps its default.
+    """Read the output of `rmqcluster survey` of any release. Raises KeyError or TypeError if it is malformed.
 
-    Raises KeyError or TypeError if it is malformed.
+    If it lacks a field that tells whether a member may be stopped, the result gives that as a reason to wait.
     """
+    rows = document["members"]
     members = {
-        node: replace(SurveyedMember(**_known_fields(SurveyedMember, row)), logins=logins_in(row))
-        for node, row in document["members"].items()
+        node: replace(SurveyedMember(**known_fields(SurveyedMember, row)), logins=logins_in(row))
+        for node, row in rows.items()
     }
-    listed, alarms = (None if document[name] is None else tuple(document[name]) for name in ("listed", "alarms"))
-    survey = Survey(**_known_fields(Survey, document))
-    return replace(survey, members=members, listed=listed, alarms=alarms, progress=progress_in(document))
-
-
-def _known_fields(record: type, document: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the entries for which this dataclass has a field. A later release may report more."""
-    return {known.name: document[known.name] for known in fields(record) if known.name in document}
+    values = known_fields(Survey, document)
+    missing = [name for name in _NEEDED if name not in document]
+    missing += [name for name in _NEEDED_OF_MEMBER if any(name not in row for row in rows.values())]
+    if missing:
+        why = f"the members' report lacks {', '.join(missing)}: use the release of rmqcluster that they run"
+        values |= {name: document.get(name) or why for name in _REASONS_TO_WAIT}
+    listed, alarms = (None if document.get(name) is None else tuple(document[name]) for name in ("listed", "alarms"))
+    return replace(Survey(**values), members=members, listed=listed, alarms=alarms, progress=progress_in(document))
 
 
 def logins_in(document: Mapping[str, Any]) -> tuple[LoginCheck, ...] | None:

@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
+from rmqcluster.base.reports import known_columns
 from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import listed, printable
 from rmqcluster.errors import WrongArgument
@@ -82,5 +83,5 @@ class BacklogSurvey:
     @classmethod
     def of(cls, answer: Mapping[str, Any]) -> Self:
         """Parse the answer to the request "survey"."""
-        queues = {(vhost, name): LiveQueue(*facts) for vhost, name, *facts in answer["queues"]}
-        return cls(queues, [DiskSpace(*disk) for disk in answer["disks"]], parse_positions(answer))
+        queues = {(vhost, name): known_columns(LiveQueue, facts) for vhost, name, *facts in answer["queues"]}
+        return cls(queues, [known_columns(DiskSpace, disk) for disk in answer["disks"]], parse_positions(answer))

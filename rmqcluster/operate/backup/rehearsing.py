@@ -1,11 +1,12 @@
 """Proves that a backup restores, without touching any cluster. `rehearsal_request.py` is the other side."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.text import Say, printable
+from rmqcluster.errors import CommandFailed
 from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.backup.message_progress import BatchOperator
 
@@ -30,9 +31,18 @@ class Rehearsed:
 
     rabbitmq: str
     refused: list[str]  # a line for each definition
-    skipped: int  # the number of definitions that were left out on purpose, such as shovels
+    skipped: int | None  # how many definitions were left out on purpose, such as shovels; None if that is unknown
     queues: list[dict[str, Any]]  # each that had messages
     tasks: int | None  # None if the backup has no task database
+
+    @classmethod
+    def from_json(cls, answer: Mapping[str, Any], tasks: int | None) -> Self:
+        """Read the answer of any release. Raises CommandFailed if it does not tell what was refused and has arrived."""
+        if missing := [name for name in ("refused", "queues") if name not in answer]:
+            advice = "Use the release of rmqcluster that the members run"
+            raise CommandFailed(f"the rehearsal's report lacks {', '.join(missing)}, so it proves nothing. {advice}")
+        version = answer.get("rabbitmq", "of an unknown version")
+        return cls(version, answer["refused"], answer.get("skipped"), answer["queues"], tasks)
 
     @property
     def faults(self) -> list[str]:
@@ -72,7 +82,7 @@ def rehearse(ask: Ask, backup: "Backup", choice: QueueChoice, say: Say) -> Rehea
     }
     rows = [(queue if queue.key in chosen else replace(queue, messages=0, bytes=0)).as_json() for queue in index]
     answer = ask(RehearsalRequest(contents, rows), BatchOperator(say, "restored", 0, parts=parts()))
-    return Rehearsed(**answer, tasks=database.tasks if database else None)
+    return Rehearsed.from_json(answer, database.tasks if database else None)
 
 
 def _difference(queue: dict[str, Any]) -> str:

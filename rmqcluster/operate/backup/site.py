@@ -10,6 +10,7 @@ from rmqcluster.base.commands import DemoCommand
 from rmqcluster.base.config import table
 from rmqcluster.base.config.host_settings import settings_file
 from rmqcluster.base.config.sources import Reader
+from rmqcluster.base.reports import known_columns
 from rmqcluster.deploy.demo import state, tasks
 from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
@@ -65,7 +66,8 @@ class BackupSite:
         This works only where `contents` can read exact rows, since both need to evaluate Erlang in a broker.
         """
         return {
-            (vhost, name): WaitingMessages(*counts) for vhost, name, *counts in self.ask("backlogs", sorted(queues))
+            (vhost, name): known_columns(WaitingMessages, counts)
+            for vhost, name, *counts in self.ask("backlogs", sorted(queues))
         }
 
 

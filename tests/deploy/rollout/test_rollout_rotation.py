@@ -196,7 +196,7 @@ def test_nothing_rotates_before_an_adoption():
 )
 def test_clients_get_new_passwords_once_the_brokers_are_known_to_have_them(step, told, waits):
     found = Observer(rotating()).observe()
-    others = {key: one for key, one in asdict(found.survey).items() if key not in ("provisioned", "adopting")}
+    others = {key: one for key, one in asdict(found.survey).items() if key != "provisioned"}
     deployment = replace(found.deployment, intent=Intent(rotating=dict.fromkeys(CREDENTIALS, "")))
     found = replace(found, deployment=deployment, survey=survey.from_json(others | told))
 

@@ -70,8 +70,8 @@ def _of_member(engine: Engine, stack: Stack, name: str, directory: Path) -> Vali
     try:
         answer = parse_json(out)
         problems = list(answer["problems"])
-        warnings = list(answer["warnings"])
-        plugin_problems = list(answer["of_plugins"])
+        warnings = list(answer.get("warnings", ()))
+        plugin_problems = list(answer.get("of_plugins", ()))
     except (ValueError, KeyError, TypeError):
         return Validated((f"the image of {name} could not check the configuration (exit {code}): {err[-500:]}",))
     # Files that only the member's own host has cannot be judged from here.
