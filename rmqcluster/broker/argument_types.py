@@ -8,17 +8,13 @@ backup's row can also carry its arguments in their exact form, in the field `EXA
 from collections.abc import Mapping
 from typing import Any
 
-from rmqcluster.broker.erlang import as_json, called, function
+from rmqcluster.broker.erlang.modules import Modules
 
 EXACT = "amqp_arguments"  # a field of a backup's row: its arguments as an AMQP table, in base64
 _VOID = "undefined"  # how RabbitMQ exports a void
 _BYTES = "Not UTF-8, base64 is: "  # how its export of bytes that are not text begins
 
-# These are Erlang funs. SHOWN converts an AMQP table to the arguments of a row, and BINDINGS lists all bindings as
-# rows. TYPED restores the types in a definitions document before it is imported.
-SHOWN = function("definitions/shown_arguments")
-BINDINGS = called(function("definitions/bindings"), SHOWN)
-TYPED = called(function("definitions/typed"), as_json(EXACT))
+IMPORT = Modules("rmqcluster_import")  # restores the types of a document's arguments, and imports it
 
 
 def is_ambiguous(row: Mapping[str, Any]) -> bool:

@@ -20,12 +20,12 @@ from rmqcluster.broker.definitions.comparison import Action, RowDifference
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.policy_copies import is_policy
 from rmqcluster.broker.definitions.rows import Row
-from rmqcluster.broker.erlang import ON_NODES, as_json, function, json_call, quoted
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.errors import CommandFailed, OperationRefused
 
-EXCLUSIVE_QUEUES = json_call(function("definitions/exclusive_queues"))
-COUNT = function("definitions/count_messages")
-COUNT_STREAM = quoted(function("definitions/count_stream"))
+EXCLUSIVE_QUEUES = Modules("rmqcluster_export").call("exclusive_queues")
+_COUNTS = Modules("rmqcluster_counts")
 COUNTED_AT_ONCE = 500  # queues in one expression
 COUNT_MILLISECONDS = 10_000  # how long they have to answer
 
@@ -93,7 +93,7 @@ class QueueCounter:
         unread = sorted(set(queues) - self._backlogs.keys())
         for start in range(0, len(unread), COUNTED_AT_ONCE):
             names = unread[start : start + COUNTED_AT_ONCE]
-            answers = self._evaluate(json_call(COUNT, ON_NODES, COUNT_STREAM, as_json(names), COUNT_MILLISECONDS))
+            answers = self._evaluate(_COUNTS.call("count_messages", as_json(names), COUNT_MILLISECONDS))
             try:
                 backlogs = [None if counts is None else CountedMessages(**counts) for counts in answers]
                 self._backlogs.update(zip(names, backlogs, strict=True))

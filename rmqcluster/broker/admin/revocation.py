@@ -15,16 +15,15 @@ from rmqcluster.broker.definitions import rows
 from rmqcluster.broker.definitions.comparison import Action, RowDifference
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.rows import SEALED, Row
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 
 SECONDS = 60.0  # the deadline for one expression
 # How long schedulers and workers keep their connections. They get their new passwords after the brokers, and a worker
 # that is being replaced still has to report the tasks that it is finishing, which a stack allows an hour.
 HANDOVER_SECONDS = 2 * 3600
 CONNECTIONS_SHOWN = 10
-CONNECTIONS = function("definitions/connections_of")
-CLOSE = function("definitions/close_connections")
-DISABLE = function("definitions/disable_account")
+_REVOCATION = Modules("rmqcluster_revocation")
 
 
 def expressions(comparison: Compared, changes: Sequence[RowDifference]) -> Iterator[str]:
@@ -33,10 +32,11 @@ def expressions(comparison: Compared, changes: Sequence[RowDifference]) -> Itera
     for row in _with_new_password(comparison, changes):
         by_delay[HANDOVER_SECONDS if _is_of_tasks(row) else 0].append(row["name"])
     for seconds, names in by_delay.items():
-        yield json_call(CLOSE, as_json(names), as_json("the password of this account has changed"), 1000 * seconds)
+        reason = as_json("the password of this account has changed")
+        yield _REVOCATION.call("close_connections", as_json(names), reason, 1000 * seconds)
     for change in changes:
         if change.action is Action.DISABLE:
-            yield json_call(DISABLE, CLOSE, as_json(change.row["name"]), as_json(change.row["vhosts"]))
+            yield _REVOCATION.call("disable_account", as_json(change.row["name"]), as_json(change.row["vhosts"]))
 
 
 def warnings(comparison: Compared, evaluate: Callable[[str], Any], *, removes: bool) -> Iterator[str]:
@@ -55,7 +55,7 @@ def warnings(comparison: Compared, evaluate: Callable[[str], Any], *, removes: b
         if difference.action is Action.DISABLE
     }
     connections = defaultdict(list)
-    for account, name in evaluate(json_call(CONNECTIONS, as_json(list(outcomes)))) if outcomes else ():
+    for account, name in evaluate(_REVOCATION.call("connections_of", as_json(list(outcomes)))) if outcomes else ():
         connections[account].append(str(name))
     for account, names in connections.items():
         shown = listed(tuple(sorted(names)), CONNECTIONS_SHOWN)

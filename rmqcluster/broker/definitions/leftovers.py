@@ -6,10 +6,11 @@ one which an operator later creates under the same name is left alone. Leftovers
 exchanges, are found by `comparison.py`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
-from rmqcluster.broker.erlang import function
+from rmqcluster.broker.erlang import as_json, function
+from rmqcluster.broker.erlang.modules import Modules
 
 TAG = "rmqcluster"
 REMOVE_SECONDS = 60.0
@@ -17,9 +18,9 @@ REMOVE_SECONDS = 60.0
 # queue's name.
 Thing = tuple[str, str, str]
 
-# Erlang functions. The first returns the stamp and the provisioned things that still exist; the second removes things.
+# An Erlang function that returns the stamp and the provisioned things that still exist.
 EXPRESSION = function("definitions/provisioned")
-REMOVE = function("definitions/remove_leftovers")
+_LEFTOVERS = Modules("rmqcluster_leftovers")
 
 
 def configured(document: Mapping[str, Any]) -> frozenset[Thing]:
@@ -29,6 +30,11 @@ def configured(document: Mapping[str, Any]) -> frozenset[Thing]:
         + [("permission", str(row["vhost"]), str(row["user"])) for row in document["permissions"]]
         + [("queue", str(row["vhost"]), str(row["name"])) for row in document.get("queues", ())]
     )
+
+
+def removal(things: Sequence[Thing]) -> str:
+    """Return the expression that deletes these things, and yields those that stay."""
+    return _LEFTOVERS.call("remove_items", as_json(list(things)))
 
 
 def read(rows: Any) -> frozenset[Thing]:

@@ -9,22 +9,24 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from rmqcluster.broker.argument_types import BINDINGS, SHOWN
 from rmqcluster.broker.definitions import deliveries, large_parameters
 from rmqcluster.broker.definitions.reading import Definitions, compacted
 from rmqcluster.broker.definitions.rows import SECTIONS, key
-from rmqcluster.broker.erlang import as_json, called, compiled_if_wide, function, inlined, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
+from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import CommandFailed
 
 SECONDS = 30.0  # the deadline for one expression
 
-EXPRESSION = compiled_if_wide(inlined(function("definitions/export"), BINDINGS) + ".")  # `parse` reads its answer.
-CHECKSUM = json_call(function("definitions/checksum"))
-REMOVE = function("definitions/remove_rows")
-HAND_OVER = function("definitions/hand_over")
+_EXPORT = Modules("rmqcluster_export")
+_LEFTOVERS = Modules("rmqcluster_leftovers")
+_HANDOVER = Modules("rmqcluster_handover")
+EXPRESSION = _EXPORT.run("rmqcluster_export:encoded()") + "."  # `parse` reads its answer.
+CHECKSUM = _EXPORT.call("checksum", as_json(POINTS_PARAMETER))
 # Returns the request that `handing_over` has left, and erases it on all brokers.
-TAKE_OVER = called(function("definitions/take_over")) + "."
+TAKE_OVER = _HANDOVER.run("rmqcluster_handover:take_over()") + "."
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +58,7 @@ class Live:
 
 def removal(rows: Sequence[Sequence[object]]) -> str:
     """Return the expression that removes these rows, each given as [section, row]."""
-    return json_call(REMOVE, SHOWN, as_json(rows))
+    return _LEFTOVERS.call("remove_rows", as_json(rows))
 
 
 def handing_over(request: str) -> str:
@@ -66,7 +68,7 @@ def handing_over(request: str) -> str:
     """
     # Erlang needs many times a literal's size in memory to parse and evaluate it.
     packed = base64.b64encode(zlib.compress(request.encode())).decode()
-    return json_call(HAND_OVER, f'base64:encode(zlib:uncompress(base64:decode(<<"{packed}">>)))')
+    return _HANDOVER.call("hand_over", f'base64:encode(zlib:uncompress(base64:decode(<<"{packed}">>)))')
 
 
 def parse(answer: Any) -> Live:

@@ -29,7 +29,7 @@ from rmqcluster.base.process.programs import Completed
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import is_node_name
 from rmqcluster.broker.account import MONITOR_USER
-from rmqcluster.broker.argument_types import TYPED
+from rmqcluster.broker.argument_types import EXACT, IMPORT
 from rmqcluster.broker.conf.env import tool_environment
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import leftovers
@@ -60,7 +60,6 @@ LINKS_SECONDS = 10.0
 _ANSWER = re.compile(r'^<<"([A-Za-z0-9+/=]*)">>\s*$', re.MULTILINE)
 
 _FACTS = json_call(function("node/facts"), f"<<{quoted(FOUNDING_VHOST)}>>")
-_IMPORT = function("definitions/import")
 _DEFAULT_VHOST = function("node/set_default_vhost")
 _CLOSE_SOCKETS = called(function("node/close_sockets")) + "."
 _UNLINKED = function("node/unlinked")
@@ -345,8 +344,7 @@ class Ctl:
         A queue is deleted only if it is known to be empty and unused, and a stream never. Whatever fails to be deleted
         is returned too.
         """
-        expression = json_call(leftovers.REMOVE, as_json(list(things)))
-        return leftovers.read(self.eval_json(expression, deadline_seconds=leftovers.REMOVE_SECONDS))
+        return leftovers.read(self.eval_json(leftovers.removal(things), deadline_seconds=leftovers.REMOVE_SECONDS))
 
 
 def too_large(source: str, size_bytes: int, limit_bytes: int) -> TooLarge:
@@ -369,7 +367,7 @@ def _check_time_left(description: str, deadline_seconds: float) -> None:
 
 def _importing(definitions: bytes) -> str:
     """Return the Erlang expression that imports this JSON document, with its arguments' AMQP types restored."""
-    return json_call(_IMPORT, TYPED, f'<<"{base64.b64encode(definitions).decode()}">>')
+    return IMPORT.call("provision", as_json(EXACT), f'<<"{base64.b64encode(definitions).decode()}">>')
 
 
 def _on_one_line(expression: str) -> str:

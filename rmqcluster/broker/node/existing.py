@@ -7,14 +7,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.broker.argument_types import BINDINGS
-from rmqcluster.broker.erlang import function, json_call
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 
 READ_SECONDS = 60.0
-_EXPRESSION = json_call(function("node/existing_cluster"), BINDINGS, function("khepri/is_enabled"))
+_EXPRESSION = Modules("rmqcluster_adoption").call("read")
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,9 +16,9 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
 from rmqcluster.broker.admin import inside_api
 from rmqcluster.broker.admin.admin_api import REPLY_SECONDS, AdminApi, common_plugins, listed_plugins
-from rmqcluster.broker.argument_types import EXACT, TYPED
+from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.export import without_helpers
-from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
+from rmqcluster.broker.erlang import json_answer
 from rmqcluster.broker.http import ApiClosed
 from rmqcluster.broker.node import purge_detector
 from rmqcluster.broker.replicas import disks, inspection
@@ -32,7 +32,6 @@ from rmqcluster.operate.backup.rings import IN_TURN
 from rmqcluster.operate.broker_choice import evaluate_instead, evaluator, first_known, members_cookie
 from rmqcluster.operate.session import Session
 
-_ADD_REPLICA = function("backup/add_replica")
 _UPTIMES = json_answer(
     "[Ms || {ok, {Ms, _}} <- erpc:multicall([node() | nodes()], erlang, statistics, [wall_clock], 2000)]"
 )
@@ -62,14 +61,14 @@ class InsideAdminApi(AdminApi):
         self._evaluate = evaluate
 
     def add_replica(self, vhost: str, queue: str, node: str) -> None:
-        expression = json_call(_ADD_REPLICA, as_json(vhost), as_json(queue), as_json(node))
+        expression = exact.adding_replica(vhost, queue, node)
         self._change(expression, f"a replica of {printable(queue, 80)} on {node}")
 
     def _get(self, path: str, seconds: float = REPLY_SECONDS) -> Any:
         return self._evaluate(inside_api.reading(path, seconds))
 
     def _import(self, definitions: Mapping[str, Sequence[Mapping[str, Any]]], what: str) -> None:
-        self._change(json_call(exact.IMPORT, TYPED, as_json(definitions)), what)
+        self._change(exact.importing(definitions), what)
 
     def _change(self, expression: str, subject: str) -> None:
         """Evaluate an expression that returns "" on success, and raise CommandFailed with its reason otherwise."""
@@ -188,8 +187,8 @@ def _import(broker: _Broker, section: str, rows: list[Row]) -> None:
     broker.api.declare({section: [row for row in rows if EXACT not in row]})
     typed_rows = [row for row in rows if EXACT in row]
     for start in range(0, len(typed_rows), _TYPED_AT_ONCE):
-        definitions = as_json({section: typed_rows[start : start + _TYPED_AT_ONCE]})
-        if reason := broker.evaluate(json_call(exact.IMPORT, TYPED, definitions)):
+        definitions = {section: typed_rows[start : start + _TYPED_AT_ONCE]}
+        if reason := broker.evaluate(exact.importing(definitions)):
             raise CommandFailed(f"RabbitMQ refused the {section}: {printable(str(reason), 300)}")
 
 
@@ -215,7 +214,7 @@ def _losses(broker: _Broker, _: None) -> dict[str, Any]:
 REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "read": _read,
     "plugins": lambda broker, _: common_plugins(_plugin_rows(broker)),
-    "backlogs": lambda broker, queues: broker.evaluate(json_call(exact.BACKLOGS, as_json(queues))),
+    "backlogs": lambda broker, queues: broker.evaluate(exact.counting(queues)),
     "declare": _declare,
     "grow": _grow,
     "losses": _losses,

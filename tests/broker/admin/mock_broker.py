@@ -65,7 +65,7 @@ class Broker:
             return self.request
         if expression == discards.EXCLUSIVE_QUEUES:
             return []
-        if "spawn_monitor" in expression:
+        if ":count_messages(" in expression:
             names = json.loads(base64.b64decode(re.findall(r'decode\(<<"(.*?)">>', expression)[-1]))
             counts = (self.messages.get(name, 0) for _, name in names)
             return [None if count is None else {"messages": count, "limited": count} for count in counts]
@@ -74,16 +74,16 @@ class Broker:
     def eval_json(self, expression, **_):
         """Disable an account, close connections, or remove the rows that are the expression's last argument."""
         arguments = [json.loads(base64.b64decode(text)) for text in re.findall(r'decode\(<<"(.*?)">>', expression)]
-        if "clear_password" in expression:
+        if ":disable_account(" in expression:
             self._do("disable")
             name, vhosts = arguments
             self.get("users", name=name)["password_hash"] = ""
             self.closed.append((name, 0))
             for vhost in vhosts:
                 self.drop("permissions", vhost=vhost, user=name)
-        elif "close_connections" in expression:
+        elif ":close_connections(" in expression:
             self._do("close")
-            seconds = int(re.findall(r", (\d+)}\]", expression)[-1]) // 1000
+            seconds = int(re.findall(r", (\d+)\) end", expression)[-1]) // 1000
             self.closed += [(name, seconds) for name in arguments[0]]
         else:
             self._do("remove rows")

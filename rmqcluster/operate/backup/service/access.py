@@ -8,7 +8,8 @@ from contextlib import ExitStack, closing, suppress
 from typing import Any
 
 from rmqcluster.base.config.keyring import keyring
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.points import POINTS_PARAMETER, RENEW_SECONDS, PointsRecord
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
@@ -22,8 +23,8 @@ from rmqcluster.operate.broker_choice import (
 )
 from rmqcluster.operate.session import Session
 
-_SWAP = function("backup_service/swap_record")
-_HAS_MAJORITY = json_call(function("backup_service/has_majority"))
+_RECORD = Modules("rmqcluster_service_record")
+_HAS_MAJORITY = _RECORD.call("has_majority")
 _NO_BROKER = "no member is known"
 
 
@@ -88,8 +89,8 @@ class BrokerAccess:
 
 def _swap(session: Session, evaluate: Callable[[str], Any], expected: str, record: PointsRecord) -> PointsRecord | None:
     text = codec.sign(POINTS_PARAMETER, record, None, members_cookie(session))
-    arguments = map(as_json, (expected, record.instance, text))
-    return _verified(session, evaluate(json_call(_SWAP, POINTS_PARAMETER, *arguments)))
+    arguments = map(as_json, (POINTS_PARAMETER, expected, record.instance, text))
+    return _verified(session, evaluate(_RECORD.call("swap", *arguments)))
 
 
 def _verified(session: Session, text: str) -> PointsRecord | None:

@@ -3,7 +3,8 @@
 from dataclasses import dataclass, replace
 
 from rmqcluster.broker.definitions.export import without_conversion
-from rmqcluster.broker.erlang import compiled_if_wide, function, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.errors import BrokerUnavailable
@@ -13,7 +14,7 @@ from rmqcluster.operate.backup.contents import Inventory, QueueName, parse_conte
 from rmqcluster.operate.backup.references import Reference, dangling
 from rmqcluster.operate.session import Session
 
-CHECKSUM = compiled_if_wide(json_call(function("backup_service/definitions_checksum"), POINTS_PARAMETER))
+CHECKSUM = Modules("rmqcluster_export").call("backup_checksum", as_json(POINTS_PARAMETER))
 
 
 @dataclass(frozen=True, slots=True)
