@@ -130,7 +130,7 @@ postgres-drop-db: client ## delete a database with everything in it (DB=schedule
 
 ##@ the demo: a real cluster on this machine, no Docker
 
-demo: demo-setup ## form it, or roll out a change (NODES=1|3|5|7; RABBITMQ=3.13|4.1|4.2|system; TASKS=1 with a scheduler and workers; TLS=1|both|0)
+demo: demo-setup ## form it, or roll out a change (NODES=1|3|5|7; RABBITMQ=4.2|newest|system; TASKS=1 with a scheduler and workers; TLS=1|both|0)
 	@$(DEMO_CLUSTER) up $(if $(NODES),--nodes '$(NODES)') $(if $(call is_on,$(TASKS)),--tasks) $(ASKED)
 
 ##@ tests and tools

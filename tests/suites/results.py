@@ -20,7 +20,7 @@ DEFAULT_DIRECTORY = ".test-results"
 VERSION_FILE = "rmqcluster/__init__.py"
 GIT_SECONDS = 60.0
 # The variables that choose what the tests run on, each with the values that mean its default.
-PLATFORM = {"RABBITMQ": ("auto", "4.2"), "SUITE": ("sid",), "ENGINE": (), "VERSIONS": ()}
+PLATFORM = {"RABBITMQ": ("auto", "newest"), "SUITE": ("sid",), "ENGINE": (), "VERSIONS": ()}
 # Files that few tests read, by their suffix. They count only for a test file that holds this text.
 READ_BY_FEW = {".md": b".md", ".patch": b"past_faults"}
 

@@ -15,7 +15,7 @@ import pytest
 
 from rmqcluster.base.process.procfs import ProcessId
 from rmqcluster.broker.version import Scripts, as_numbers, find_scripts
-from rmqcluster.deploy.demo import node, proc, rabbitmq
+from rmqcluster.deploy.demo import conda, node, proc, rabbitmq
 from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.errors import NotRunning
 
@@ -83,7 +83,7 @@ def rabbitmq_of(series: str) -> Scripts:
     try:
         return rabbitmq.choose(series, print)
     except NotRunning:
-        if rabbitmq.find_program() is None:
+        if conda.find_program() is None:
             pytest.skip(f"needs RabbitMQ {series}: install micromamba, mamba or conda")
         raise
 

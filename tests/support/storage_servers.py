@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.deploy.backups.destination import Destination, parse_destination
-from rmqcluster.deploy.demo import rabbitmq
+from rmqcluster.deploy.demo import conda, downloads
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.redis_server import free_port
 
@@ -186,14 +186,14 @@ def ssh_key(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
 
 def minio() -> Path:
     """Return MinIO's program. The first call downloads it from conda-forge, into the cache of RabbitMQ's series."""
-    prefix = rabbitmq.cache() / "storage"
+    prefix = downloads.cache() / "storage"
     program = prefix / "bin" / "minio"
     prefix.parent.mkdir(parents=True, exist_ok=True)
     with (prefix.parent / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not program.exists():
-            conda = rabbitmq.find_program() or pytest.skip("MinIO comes from conda-forge, which needs micromamba")
-            argv = [conda, "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels"]
+            program = conda.find_program() or pytest.skip("MinIO comes from conda-forge, which needs micromamba")
+            argv = [program, "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels"]
             subprocess.run([*argv, "--channel", "conda-forge", "minio-server"], check=True, timeout=900)
     return program
 

@@ -190,7 +190,7 @@ def test_a_run_on_another_platform_has_records_of_its_own(project):
     assert project.run("tests/matrix/test_b.py", RABBITMQ="3.13") == (1, ["test_b"])
 
     assert "/.test-results/RABBITMQ=3.13/matrix/test_b." in project.said
-    assert project.run("tests/matrix/test_b.py", RABBITMQ=rabbitmq.DEFAULT_SERIES) == (0, [])
+    assert project.run("tests/matrix/test_b.py", RABBITMQ=rabbitmq.NEWEST) == (0, [])
 
 
 def test_an_interrupted_run_cleans_up_and_continues_with_the_unfinished_test(project):

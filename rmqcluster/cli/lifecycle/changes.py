@@ -28,10 +28,10 @@ _SHAPE_OPTIONS = (
         "--rabbitmq",
         envvar="RABBITMQ",
         show_envvar=True,
-        metavar="3.13|4.1|4.2|system|auto",
-        help="Run this RabbitMQ series from conda-forge; a plan downloads it too. `system` is the installed RabbitMQ, "
-        "and the default for a new demo. `auto` keeps what an existing demo has, and otherwise takes 4.3 or 4.2 if "
-        "possible.",
+        metavar="SERIES|newest|system|auto",
+        help="Run this RabbitMQ series, such as 4.3, from conda-forge or Debian unstable; a plan downloads it too. "
+        "`newest` is the newest that they have. `system` is the installed RabbitMQ, and the default for a new demo. "
+        "`auto` keeps what an existing demo has, and otherwise takes the newest that it can get.",
     ),
     click.option(
         "--tls",

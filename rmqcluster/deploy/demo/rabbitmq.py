@@ -1,61 +1,68 @@
-"""Chooses the RabbitMQ that a demo or a test runs, and installs it from conda-forge if need be.
+"""Chooses the RabbitMQ that a demo or a test runs, and has it downloaded if need be.
 
-A *series* is a version without its patch number, such as 4.1. Each series is installed once per user, in a cache. An
-installation is represented by `Scripts`, the directory of its programs.
+A *series* is a version without its patch number, such as 4.1. An installation is represented by `Scripts`, the
+directory of its programs.
 """
 
-import fcntl
 import os
 import re
-import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from rmqcluster.base.commands import DemoCommand
-from rmqcluster.base.process import programs
-from rmqcluster.base.retry import Retry
-from rmqcluster.base.text import quoted
 from rmqcluster.broker.version import DEBIAN_SCRIPTS, DIRECTORY_VARIABLE, Scripts, as_numbers, find_scripts, scripts_in
 from rmqcluster.cluster.core import versions
-from rmqcluster.deploy.demo import layout
+from rmqcluster.deploy.demo import conda, downloads, layout
 from rmqcluster.deploy.demo.state import DemoState, Setup
 from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, WrongArgument
 
 AUTO = "auto"
 SYSTEM = "system"
-DEFAULT_SERIES = "4.2"  # the newest series that conda-forge is known to have
-NEWEST_SERIES = ".".join(map(str, versions.NEWEST))
+NEWEST = "newest"
 OLDEST = (3, 10)  # the oldest supported series
-PROGRAMS = ("micromamba", "mamba", "conda")
-ROOT_CACHE = Path("/var/cache/rmqcluster")  # root's brokers run as a user who cannot enter root's home
-INSTALL_SECONDS = 900.0
-_COMPLETE = ".rmqcluster-complete"  # this file marks an installation that has finished
 
 
-def choose(choice: str, say: Callable[[str], None], *, tries_newest: bool = True) -> Scripts:
+def choose(choice: str, say: Callable[[str], None]) -> Scripts:
     """Return the RabbitMQ that `choice`, the value of `--rabbitmq`, stands for.
 
     - `system` is the one that is installed on this machine.
-    - A series, such as `4.1`, is downloaded from conda-forge, unless it is installed.
-    - `auto` is the one that RMQCLUSTER_RABBITMQ_DIR names, else the newest known series if it can be had, else the
-      default series, else the installed one.
+    - A series, such as `4.1`, is downloaded, unless it is installed.
+    - `newest` is the newest known series that is installed or can be downloaded. It fails if a registry does.
+    - `auto` is the one that RMQCLUSTER_RABBITMQ_DIR names, else as `newest`. If a registry fails, it says so, and
+      takes the newest one that it can have.
 
     Raises WrongArgument for any other choice, and NotRunning or ConfigurationError if that RabbitMQ is not available.
     """
     check_choice(choice)
     if choice == SYSTEM or (choice == AUTO and os.environ.get(DIRECTORY_VARIABLE)):
         return _of_system()
-    if choice == AUTO and tries_newest:
-        with suppress(NotRunning):  # conda-forge gets a series long after its release
-            return _of_series(NEWEST_SERIES, lambda _: say(f"asking conda-forge for RabbitMQ {NEWEST_SERIES}"))
     try:
-        return _of_series(DEFAULT_SERIES if choice == AUTO else choice, say)
+        return _newest(say, may_fall_back=choice == AUTO) if choice in (AUTO, NEWEST) else _of_series(choice, say)
     except NotRunning as error:
-        if choice != AUTO or not _installed():
-            raise NotRunning(f"{error}\nFor this machine's own RabbitMQ, or Debian's, add --rabbitmq system") from error
-        say(f"{error}\nusing the installed RabbitMQ instead")
-        return find_scripts(os.environ)
+        raise NotRunning(f"{error}\nFor this machine's own RabbitMQ, or Debian's, add --rabbitmq system") from error
+
+
+def _newest(say: Callable[[str], None], *, may_fall_back: bool) -> Scripts:
+    """Return the newest known series, after downloading it if need be. Raises NotRunning if there is none."""
+    problems = downloads.update(max(_known_here(), default=(0, 0)), say)
+    here = _known_here()
+    scripts = here[max(here)] if here else next(iter(_installed()), None)
+    if scripts is None or (problems and not may_fall_back):
+        raise NotRunning("\n".join(problems) or "no registry has a RabbitMQ that this rmqcluster knows")
+    if problems:
+        say("\n".join([*problems, f"using {scripts} instead, which may not be the newest"]))
+    return scripts
+
+
+def _known_here() -> dict[versions.Series, Scripts]:
+    """Return a RabbitMQ of each known series that needs no download. An installed one wins over one in the cache."""
+    candidates = [*(scripts_in(prefix / "bin") for prefix in downloads.cached()), *reversed(_reachable())]
+    return {
+        series: scripts
+        for scripts in candidates
+        if scripts and (series := as_numbers(scripts.version)) and OLDEST <= series <= versions.NEWEST
+    }
 
 
 def warnings(version: str | None, size: int) -> list[str]:
@@ -71,12 +78,12 @@ def warnings(version: str | None, size: int) -> list[str]:
 
 def nearest_choice() -> str:
     """Return the choice that downloads a RabbitMQ only if none is installed."""
-    return AUTO if _can_have_default() and not _installed() else SYSTEM
+    return AUTO if _can_download() and not _installed() else SYSTEM
 
 
-def _can_have_default() -> bool:
-    """Tell whether the default series is in the cache, or there is a program that can download it."""
-    return bool(find_program()) or (cache() / f"rabbitmq-{DEFAULT_SERIES}" / _COMPLETE).exists()
+def _can_download() -> bool:
+    """Tell whether a RabbitMQ is in the cache, or there is a program that can download one."""
+    return bool(conda.find_program() or downloads.cached())
 
 
 def _of_system() -> Scripts:
@@ -84,20 +91,17 @@ def _of_system() -> Scripts:
     try:
         return find_scripts(os.environ)
     except ConfigurationError as error:
-        prerequisite = "" if _can_have_default() else "install micromamba, mamba or conda, and "
-        command = DemoCommand(f"up --rabbitmq {DEFAULT_SERIES}")
-        raise ConfigurationError(
-            f"{error}\nOr, to use RabbitMQ from conda-forge, {prerequisite}type:  {command}"
-        ) from None
+        prerequisite = "" if _can_download() else "install micromamba, mamba or conda, and "
+        command = DemoCommand(f"up --rabbitmq {NEWEST}")
+        raise ConfigurationError(f"{error}\nOr, to download RabbitMQ, {prerequisite}type:  {command}") from None
 
 
 def activate() -> Scripts:
     """Make the RabbitMQ that the variable RABBITMQ chooses count as the installed one, and return it.
 
-    This changes the environment of this process and its children. It is meant for tests and benchmarks, so `auto`
-    does not look for a newer series than the default one.
+    This changes the environment of this process and its children. It is meant for tests and benchmarks.
     """
-    scripts = choose(os.environ.get("RABBITMQ") or AUTO, print, tries_newest=False)
+    scripts = choose(os.environ.get("RABBITMQ") or AUTO, print)
     os.environ.update(scripts.first_on_path(os.environ), RABBITMQ=SYSTEM)
     os.environ.pop(DIRECTORY_VARIABLE, None)
     return scripts
@@ -123,7 +127,7 @@ def wanted(demo: DemoState, choice: str, say: Callable[[str], None]) -> Scripts:
     """
     check_choice(choice)
     current = of_demo(demo, say)
-    series = _of_system().series if choice == SYSTEM else choice
+    series = choose(choice, say).series if choice in (SYSTEM, NEWEST) else choice
     return current if series in (AUTO, current.series) else choose(choice, say)
 
 
@@ -134,18 +138,25 @@ def check_readable(scripts: Scripts, owner: layout.Owner) -> None:
 
 
 def check_choice(choice: str) -> None:
-    """Raise WrongArgument unless `choice` is `auto`, `system`, or has the form of a series from `OLDEST` on."""
+    """Raise WrongArgument unless `choice` is `auto`, `newest`, `system`, or looks like a series from `OLDEST` on."""
     is_series = re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", choice) and (as_numbers(choice) or ()) >= OLDEST
-    if not is_series and choice not in (AUTO, SYSTEM):
-        raise WrongArgument(f'"{choice}" is not a supported RabbitMQ series: give 3.13, 4.1, 4.2, {SYSTEM} or {AUTO}')
+    if not is_series and choice not in (AUTO, NEWEST, SYSTEM):
+        raise WrongArgument(
+            f'"{choice}" is not a supported RabbitMQ series: give one such as 4.2, or {NEWEST}, {SYSTEM} or {AUTO}'
+        )
 
 
 def _of_series(series: str, say: Callable[[str], None]) -> Scripts:
-    """Return an installed RabbitMQ of this series that the brokers' user can reach, or else conda-forge's."""
-    for scripts in _installed():
-        if scripts.series == series and layout.is_reachable(scripts.directory, layout.find_owner()):
+    """Return an installed RabbitMQ of this series that the brokers' user can reach, or else a downloaded one."""
+    for scripts in _reachable():
+        if scripts.series == series:
             return scripts
-    return find_scripts({}, install(series, say))
+    return find_scripts({}, downloads.install(series, say))
+
+
+def _reachable() -> list[Scripts]:
+    """Return the installations on this machine that the brokers' user can reach."""
+    return [scripts for scripts in _installed() if layout.is_reachable(scripts.directory, layout.find_owner())]
 
 
 def _installed() -> list[Scripts]:
@@ -155,63 +166,3 @@ def _installed() -> list[Scripts]:
         with suppress(ConfigurationError):
             installations.append(find_scripts(os.environ, directory))
     return installations
-
-
-def find_program() -> str | None:
-    """Return the path of micromamba, mamba or conda, or None if there is none.
-
-    Their shell integration may only define a function and a variable, without changing PATH, so those variables are
-    tried too.
-    """
-    names = (*PROGRAMS, os.environ.get("MAMBA_EXE"), os.environ.get("CONDA_EXE"))
-    return next((path for name in names if name and (path := shutil.which(name))), None)
-
-
-def cache() -> Path:
-    """Return the directory into which this user's downloads of RabbitMQ are installed."""
-    if os.geteuid() == 0:
-        return ROOT_CACHE
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").absolute() / "rmqcluster"
-
-
-def install(series: str, say: Callable[[str], None]) -> Path:
-    """Return the conda environment with this series, such as `4.2`, and download it first if it is missing.
-
-    A lock keeps two processes from installing at once. Raises NotRunning if the installation fails.
-    """
-    prefix = cache() / f"rabbitmq-{series}"
-    if (prefix / _COMPLETE).exists():
-        return prefix
-    program = find_program()
-    if program is None:
-        raise NotRunning(f"RabbitMQ {series} comes from conda-forge, which needs micromamba, mamba or conda")
-    say(f"installing RabbitMQ {series} from conda-forge into {prefix}")
-    try:
-        prefix.parent.mkdir(parents=True, exist_ok=True)
-        prefix.parent.chmod(0o755)
-        with (prefix.parent / "lock").open("w") as lock:
-            Retry(INSTALL_SECONDS, 0.5, (BlockingIOError,)).call(
-                lambda: fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            )
-            if not (prefix / _COMPLETE).exists():
-                _create(program, series, prefix)
-    except OSError as error:
-        raise NotRunning(f"RabbitMQ {series} could not be installed into {prefix}: {error}") from error
-    return prefix
-
-
-def _create(program: str, series: str, prefix: Path) -> None:
-    """Create the conda environment at `prefix`, and mark it as complete. Raises NotRunning if `program` fails."""
-    # An interrupted attempt has left this behind. It cannot be avoided by building elsewhere and renaming,
-    # because a conda environment cannot be moved.
-    if prefix.exists():
-        shutil.rmtree(prefix)
-    argv = [program, "create", "--yes", "--prefix", str(prefix), "--override-channels"]
-    argv += ["--channel", "conda-forge", f"rabbitmq-server={series}"]
-    # Use a separate package cache. The installed files are links into it, and the broker's user may not be able
-    # to read the user's own cache.
-    environment = {**os.environ, "CONDA_PKGS_DIRS": str(prefix.parent / "packages")}
-    result = programs.run(argv, INSTALL_SECONDS, env=environment, umask=0o022, stderr=programs.MERGED)
-    if result.code:
-        raise NotRunning(f"{program} could not install RabbitMQ {series}:\n{quoted(result.out or result.err, 10)}")
-    (prefix / _COMPLETE).touch()

@@ -2,7 +2,9 @@
 
 import json
 import os
+import re
 import shutil
+import time
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -10,16 +12,24 @@ import pytest
 
 from rmqcluster.broker import version
 from rmqcluster.broker.version import DIRECTORY_VARIABLE, find_scripts
-from rmqcluster.deploy.demo import acts, layout, node, rabbitmq, state
+from rmqcluster.cluster.core import versions
+from rmqcluster.deploy.demo import acts, apt, conda, downloads, layout, node, rabbitmq, state
 from rmqcluster.errors import ConfigurationError, NotRunning, WrongArgument
 
 ME = layout.Owner(None, os.geteuid(), os.getegid())
 MICROMAMBA = """
 PATH=/usr/bin:/bin
-echo "$@" >>{root}/calls
 for word; do [ "$before" = --prefix ] && prefix=$word; before=$word; done
+if [ "$1" = search ]; then
+  echo conda-forge >>{root}/questions
+  if [ -e {root}/conda-offline ]; then echo "no route" >&2; exit 1; fi
+  builds=$(ls {root}/channel/*/lib/rabbitmq/plugins | sed -n 's/^rabbit-\\(.*\\)/{{"version": "\\1"}}/p' | paste -sd,)
+  echo '{{"result": {{"pkgs": ['"$builds"']}}}}'
+  exit
+fi
+echo "$@" >>{root}/calls
 cp -a {root}/channel/"${{word#*=}}" "$prefix" || exit 1
-if [ -e {root}/offline ]; then echo "connection lost"; exit 1; fi
+if [ -e {root}/interrupted ]; then echo "connection lost"; exit 1; fi
 """
 
 
@@ -42,10 +52,10 @@ def like_conda(prefix, number):
     link(prefix / "bin/rabbitmq-server", "../lib/rabbitmq/sbin/rabbitmq-script-wrapper")
 
 
-def like_debian(usr):
+def like_debian(usr, number="3.10.8"):
     for name in ("rabbitmq-server", "rabbitmq-env"):
-        program(usr / "lib/rabbitmq/lib/rabbitmq_server-3.10.8/sbin" / name)
-        link(usr / "lib/rabbitmq/bin" / name, f"../lib/rabbitmq_server-3.10.8/sbin/{name}")
+        program(usr / f"lib/rabbitmq/lib/rabbitmq_server-{number}/sbin" / name)
+        link(usr / "lib/rabbitmq/bin" / name, f"../lib/rabbitmq_server-{number}/sbin/{name}")
     program(usr / "lib/rabbitmq/bin/rabbitmq-script-wrapper")
     program(usr / "lib/erlang/bin/erl")
     link(usr / "sbin/rabbitmq-server", "../lib/rabbitmq/bin/rabbitmq-script-wrapper")
@@ -54,7 +64,7 @@ def like_debian(usr):
 
 @pytest.fixture(autouse=True)
 def root(tmp_path, monkeypatch):
-    """Has Debian's 3.10, and a micromamba whose channel has 4.1 and 4.2."""
+    """Has Debian's 3.10, and a micromamba whose channel has 4.1 and 4.2. It has no Debian mirror."""
     like_debian(tmp_path / "usr")
     like_conda(tmp_path / "channel/4.1", "4.1.3")
     like_conda(tmp_path / "channel/4.2", "4.2.5")
@@ -62,12 +72,48 @@ def root(tmp_path, monkeypatch):
     program(tmp_path / "tools/redis-server")
     for module in (version, rabbitmq):
         monkeypatch.setattr(module, "DEBIAN_SCRIPTS", tmp_path / "usr/lib/rabbitmq/bin")
-    monkeypatch.setattr(rabbitmq, "cache", lambda: tmp_path / "cache")
+    monkeypatch.setattr(versions, "NEWEST", (4, 4))
+    monkeypatch.setattr(downloads, "cache", lambda: tmp_path / "cache")
     monkeypatch.setattr(layout, "find_owner", lambda: ME)
     monkeypatch.setenv("PATH", f"{tmp_path}/tools:{tmp_path}/usr/sbin")
     for name in ("MAMBA_EXE", "CONDA_EXE"):
         monkeypatch.delenv(name, raising=False)
     return tmp_path
+
+
+class Unstable:
+    """Debian unstable, in place of the module that runs apt."""
+
+    def __init__(self, root):
+        self.root, self.version, self.failing = root, "4.3.6", None
+
+    def find_package(self, mirror, suite):
+        with (self.root / "questions").open("a") as questions:
+            print(suite, file=questions)
+        if self.failing == "lists":
+            raise NotRunning("the lists failed")
+        return apt.Package(mirror, suite, f"{self.version}-1", self.version, "29")
+
+    def unpack(self, package, directory):
+        if self.failing == "package":
+            raise NotRunning("the package failed")
+        like_debian(self.root / package.version, package.version)
+        (self.root / package.version / "lib/rabbitmq").rename(directory)
+
+
+@pytest.fixture
+def unstable(root, monkeypatch):
+    program(root / "channel/29/lib/erlang/bin/erl")
+    (root / "channel/29/bin").mkdir()
+    suite = Unstable(root)
+    monkeypatch.setattr(apt, "find_mirror", lambda: "file:/mirror")
+    monkeypatch.setattr(apt, "find_package", suite.find_package)
+    monkeypatch.setattr(apt, "unpack", suite.unpack)
+    return suite
+
+
+def a_day_passes(monkeypatch):
+    monkeypatch.setattr(downloads, "time", Mock(time=lambda: time.time() + downloads.ANSWER_SECONDS + 1))
 
 
 def version_of_member(directory):
@@ -155,9 +201,11 @@ def test_a_new_demo_takes_the_newest_series_and_an_existing_one_keeps_its_own(ro
     acts.create(root / "demo", 1, ME, {}, rabbitmq.choose("auto", print))
     like_conda(root / place, "4.3.6")
     monkeypatch.setenv("PATH", f"{root}/installed/bin", prepend=":")
+    a_day_passes(monkeypatch)
 
     assert rabbitmq.choose("auto", print).version == "4.3.6"
     assert rabbitmq.wanted(state.load(root / "demo"), "auto", print).version == "4.2.5"
+    assert rabbitmq.wanted(state.load(root / "demo"), "newest", print).version == "4.3.6"
 
 
 @pytest.mark.parametrize(("number", "size", "is_said"), [("4.3.2", 3, True), ("4.3.3", 3, False), ("4.3.2", 1, False)])
@@ -175,18 +223,125 @@ def test_without_conda_only_auto_falls_back_and_says_so(root):
     (root / "tools/micromamba").unlink()
     said = []
     assert rabbitmq.choose("auto", said.append).series == "3.10"
-    assert "using the installed RabbitMQ instead" in said[-1]
-    with pytest.raises(NotRunning, match="needs micromamba"):
-        rabbitmq.choose("4.2", print)
+    assert re.search(r"needs micromamba.*\nusing RabbitMQ 3\.10\.8 .* instead", said[-1])
+    for choice in ("4.2", "newest"):
+        with pytest.raises(NotRunning, match="needs micromamba"):
+            rabbitmq.choose(choice, print)
 
 
 def test_an_interrupted_installation_is_repeated(root):
-    (root / "offline").touch()
+    (root / "interrupted").touch()
     with pytest.raises(NotRunning, match="connection lost"):
         rabbitmq.choose("4.2", print)
-    (root / "offline").unlink()
+    (root / "interrupted").unlink()
     assert rabbitmq.choose("4.2", print).series == "4.2"
     assert len((root / "calls").read_text().splitlines()) == 2
+
+
+@pytest.mark.parametrize("choice", ["auto", "newest"])
+@pytest.mark.parametrize(
+    ("of_conda", "of_debian", "chosen"),
+    [
+        ("4.2.5", "4.3.6", "4.3.6"),
+        ("4.3.2", "4.3.6", "4.3.6"),
+        ("4.3.10", "4.3.6", "4.3.10"),
+        ("4.4.0", "4.3.6", "4.4.0"),
+        ("4.3.2", "4.5.0", "4.3.2"),
+        ("4.5.0", "4.4.2", "4.4.2"),
+    ],
+)
+def test_the_newest_known_version_of_either_registry_is_taken(root, unstable, choice, of_conda, of_debian, chosen):
+    if of_conda != "4.2.5":
+        like_conda(root / "channel" / of_conda[:3], of_conda)
+    unstable.version = of_debian
+
+    assert rabbitmq.choose(choice, print).version == chosen
+    assert len(downloads.cached()) == 1
+
+
+def test_debians_package_runs_on_the_erlang_that_it_names(root, unstable):
+    path = rabbitmq.choose("4.3", print).first_on_path(os.environ)["PATH"]
+
+    assert shutil.which("erl", path=path) == f"{root}/cache/rabbitmq-4.3/lib/erlang/bin/erl"
+    assert (root / "calls").read_text().endswith("--override-channels --channel conda-forge erlang=29\n")
+
+
+def test_a_series_that_no_registry_has_is_refused_with_those_on_offer(unstable):
+    with pytest.raises(NotRunning, match=r"4\.4 cannot be downloaded; on offer: 4\.3, 4\.2, 4\.1"):
+        rabbitmq.choose("4.4", print)
+
+
+def test_a_series_of_conda_forge_does_not_need_debian(unstable):
+    unstable.failing = "lists"
+    assert rabbitmq.choose("4.2", print).version == "4.2.5"
+
+
+def test_an_older_series_in_the_cache_does_not_hide_the_newest(unstable):
+    rabbitmq.choose("4.2", print)
+    assert rabbitmq.choose("auto", print).version == "4.3.6"
+
+
+def test_the_registries_are_asked_once_a_day_until_the_newest_known_series_is_here(root, unstable, monkeypatch):
+    rabbitmq.choose("auto", print)
+    unstable.version = "4.4.2"
+    (root / "questions").unlink()
+    assert {rabbitmq.choose(choice, print).version for choice in ("auto", "newest", "4.3")} == {"4.3.6"}
+    assert not (root / "questions").exists()
+
+    a_day_passes(monkeypatch)
+    assert rabbitmq.choose("auto", print).version == "4.4.2"
+    (root / "questions").unlink()
+    assert rabbitmq.choose("newest", print).version == "4.4.2"
+    assert not (root / "questions").exists()
+
+
+def test_a_release_that_knows_a_later_series_asks_again(unstable, monkeypatch):
+    unstable.version = "4.5.0"
+    assert rabbitmq.choose("auto", print).version == "4.2.5"
+    monkeypatch.setattr(versions, "NEWEST", (4, 5))
+    assert rabbitmq.choose("auto", print).version == "4.5.0"
+
+
+def test_without_a_network_auto_takes_the_newest_in_the_cache(root, unstable, monkeypatch):
+    for series in ("4.3", "4.2"):
+        rabbitmq.choose(series, print)
+    unstable.failing = "lists"
+    (root / "conda-offline").touch()
+    said = []
+
+    assert rabbitmq.choose("auto", said.append).version == "4.3.6"
+    assert re.search(r"(?s)conda-forge could not be reached.*the lists failed.*using RabbitMQ 4\.3\.6", said[-1])
+
+
+@pytest.mark.parametrize("failing", ["lists", "package"])
+def test_when_debian_fails_newest_fails_and_auto_says_so_until_it_is_back(unstable, failing):
+    unstable.failing = failing
+    said = []
+    assert rabbitmq.choose("auto", said.append).version == "4.2.5"
+    assert said[-1].startswith(f"the {failing} failed\nusing RabbitMQ 4.2.5")
+    with pytest.raises(NotRunning, match=f"the {failing} failed"):
+        rabbitmq.choose("newest", print)
+
+    unstable.failing = None
+    assert rabbitmq.choose("newest", print).version == "4.3.6"
+
+
+def test_when_a_download_from_conda_forge_fails_no_older_series_of_it_is_tried(root):
+    (root / "interrupted").touch()
+    assert rabbitmq.choose("auto", print).series == "3.10"
+    assert len((root / "calls").read_text().splitlines()) == 1
+
+
+def test_the_answer_of_conda_is_read_like_that_of_micromamba(root):
+    program(root / "tools/micromamba", """echo '{"rabbitmq-server": [{"version": "4.2.5"}]}'""")
+    assert conda.find_versions("rabbitmq-server", root) == ["4.2.5"]
+
+
+@pytest.mark.parametrize("answer", ['{"result": {"pkgs": []}}', "{}", "null", "no JSON"])
+def test_an_answer_without_versions_is_a_failure(root, answer):
+    program(root / "tools/micromamba", f"echo '{answer}'")
+    with pytest.raises(NotRunning, match="conda-forge could not be reached"):
+        rabbitmq.choose("newest", print)
 
 
 def test_a_demo_keeps_its_series(root, monkeypatch):
@@ -211,8 +366,8 @@ def test_without_an_installed_one_the_error_names_the_option(root):
     assert rabbitmq.nearest_choice() == rabbitmq.SYSTEM
     shutil.rmtree(root / "usr")
     assert rabbitmq.nearest_choice() == rabbitmq.AUTO
-    with pytest.raises(ConfigurationError, match=r"conda-forge, type: .* up --rabbitmq 4\.2"):
+    with pytest.raises(ConfigurationError, match=r"download RabbitMQ, type: .* up --rabbitmq newest"):
         acts.up(root / "demo", 1, print)
     (root / "tools/micromamba").unlink()
-    with pytest.raises(ConfigurationError, match=r"install micromamba.* up --rabbitmq 4\.2"):
+    with pytest.raises(ConfigurationError, match=r"install micromamba.* up --rabbitmq newest"):
         acts.up(root / "demo", 1, print)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from rmqcluster.deploy.demo import rabbitmq
+from rmqcluster.deploy.demo import conda
 from tests.support.swarm import engine_suite
 from tests.support.swarm.engine_suite import SHARED
 from tests.support.swarm.hosts import Host
@@ -78,11 +78,11 @@ def _install(package: str, version: str) -> Path:
     prefix = SHARED / f"{package}-{version}"
     program = prefix / "bin" / package
     if not program.exists():
-        conda = rabbitmq.find_program()
-        assert conda, f"{package} comes from conda-forge, which needs micromamba, mamba or conda"
-        create = [conda, "create", "--yes", "--quiet", f"--prefix={prefix}", "--override-channels"]
+        program = conda.find_program()
+        assert program, f"{package} comes from conda-forge, which needs micromamba, mamba or conda"
+        create = [program, "create", "--yes", "--quiet", f"--prefix={prefix}", "--override-channels"]
         command = [*create, "--channel=conda-forge", f"{package}={version}"]
-        subprocess.run(command, timeout=rabbitmq.INSTALL_SECONDS, check=True)
+        subprocess.run(command, timeout=conda.SECONDS, check=True)
     return program
 
 

@@ -11,7 +11,7 @@ import subprocess
 from functools import cache
 from pathlib import Path
 
-from rmqcluster.deploy.demo.rabbitmq import ROOT_CACHE
+from rmqcluster.deploy.demo.downloads import ROOT_CACHE
 
 SHARED = ROOT_CACHE / "swarm-test"  # of all checkouts
 SUITE = os.environ.get("ENGINE", "")

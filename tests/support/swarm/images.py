@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from rmqcluster.deploy.demo import rabbitmq
+from rmqcluster.deploy.demo import downloads
 from tests.support import releases
 from tests.support.swarm import engine_suite
 from tests.support.swarm.engine import Engine, end_leftover
@@ -116,7 +116,7 @@ def _build(engine: Engine, suite: str) -> dict[str, str]:
 def _build_older(engine: Engine, suite: str, series: str) -> None:
     base = f"rabbitmq:{series}-management"
     if suite != OFFICIAL:
-        base, prefix = f"rmqcluster/standin-rabbitmq:conda-{series}", rabbitmq.install(series, print)
+        base, prefix = f"rmqcluster/standin-rabbitmq:conda-{series}", downloads.install(series, print)
         file, made_from = "tests/support/swarm/conda.Dockerfile", '{{index .Config.Labels "conda-dockerfile"}}'
         digest = hashlib.sha256((PROJECT / file).read_bytes()).hexdigest()
         if engine.run("docker", "image", "inspect", "--format", made_from, base).stdout.strip() != digest:

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from rmqcluster.deploy.demo.rabbitmq import ROOT_CACHE
+from rmqcluster.deploy.demo.downloads import ROOT_CACHE
 
 HERE = Path(__file__).parent
 PROJECT = HERE.parents[2]
