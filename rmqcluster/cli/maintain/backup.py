@@ -97,8 +97,8 @@ def _list_points(
 ) -> int:
     """Print the restore points. The exit code is DEGRADED if there is none, or if some could not be read."""
     with points_of(deployment, keys, address) as found:
-        queues = None if choice.is_everything else found.queues(choice)
-    if queues:
+        queues = None if choice.is_everything else found.queues(choice, needs_vhost=False)
+    if queues and choice.names:
         choice.among({queue.key for saved in queues.values() for queue in saved}, "the restore points")
     if as_json:
         echo_json(point_reports.list_json(found, queues))

@@ -69,7 +69,7 @@ def _losses(earlier: ListedPoint, later: ListedPoint, only: str | None) -> Itera
 def for_queues(site: BackupSite, found: PointList, wanted: WantedTime | None, choice: QueueChoice) -> RestoreSource:
     """Open the point from which these queues get their messages back. See `choosing.for_queues`."""
     points = _all(found)
-    queues = found.queues(choice)
+    queues = found.queues(choice, needs_vhost=True)
     present = sources.present(site, points[-1].at)
     candidates = {}
     for previous, point in zip([None, *points], points, strict=False):

@@ -60,10 +60,11 @@ class PointList:
     problems: list[str]  # the storages and points that could not be read
     listings: Mapping[Repository, PointListing]
 
-    def queues(self, choice: QueueChoice) -> dict[ListedPoint, list[SavedQueue]]:
+    def queues(self, choice: QueueChoice, *, needs_vhost: bool) -> dict[ListedPoint, list[SavedQueue]]:
         """Return what each point has of the chosen queues. One without messages, or a damaged one, is left out.
 
-        Raises WrongArgument if the points have queues, but none with one of the chosen names, or in the chosen vhost.
+        Raises WrongArgument if the points have queues, but none with one of the chosen names. With `needs_vhost`, it
+        is also raised if they have none in the chosen vhost.
         """
         seen: set[QueueName] = set()
 
@@ -76,7 +77,7 @@ class PointList:
         }
         known = {name for vhost, name in seen if choice.vhost in (None, vhost)}
         unknown = {*choice.names} - known
-        if seen and (unknown or not known):
+        if seen and (unknown or (needs_vhost and not known)):
             QueueChoice(tuple(sorted(unknown)), choice.vhost).among(seen, "the restore points")
         return {
             point: histories[point.repository][point.summary.number]

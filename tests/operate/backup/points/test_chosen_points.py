@@ -91,6 +91,15 @@ def test_the_list_has_local_times_counts_pins_and_gaps(run):
 
 
 @pytest.mark.usefixtures("purged")
+def test_the_points_are_listed_though_none_has_a_queue_in_the_virtual_host(run):
+    code, said = run("backup", "list", "--vhost", "empty")
+
+    assert (code, said.count("no such queue")) == (0, 4)
+    assert len(json.loads(run("backup", "list", "--vhost", "empty", "--json")[1])["points"]) == 4
+    assert run("backup", "list", "--vhost", "empty", "--queue", "orders")[0] == ExitCode.USAGE
+
+
+@pytest.mark.usefixtures("purged")
 @pytest.mark.parametrize("words", [(), ("--at", "10:31"), ("--at", "09:31:30Z"), ("--at", "10:32")])
 def test_a_purge_is_undone_in_one_command_and_only_once(run, queues, words):
     code, said = run(*UNDO, *words)
@@ -159,6 +168,7 @@ def test_a_point_is_restored_only_with_consent_and_adds_only_after_a_loss(run, q
         ("--queue typo", ExitCode.USAGE, "no queue typo"),
         ("--queue order", ExitCode.USAGE, "Did you mean orders?"),
         ("--queue orders --vhost fog", ExitCode.USAGE, "Did you mean --vhost /fog?"),
+        ("--vhost fog", ExitCode.USAGE, "Did you mean --vhost /fog?"),
         ("--at noon", ExitCode.USAGE, "is not a time"),
         ("b.zip --at 10:30", ExitCode.USAGE, "take no FILE"),
     ],
