@@ -12,6 +12,7 @@ from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
 from rmqcluster.broker.definitions.mistakes import is_queue_argument
 from rmqcluster.broker.definitions.reading import load
+from rmqcluster.broker.erlang import json_answer
 from rmqcluster.cluster.control import members
 from rmqcluster.errors import ConfigurationError, WrongArgument
 from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
@@ -46,12 +47,23 @@ def plan_selection(session: Session, selection: Selection) -> ConversionPlan:
     if facts.is_too_old:
         return decide(facts)
     if selection.vhost is not None and not facts.vhosts:
-        suggestion = did_you_mean(selection.vhost, (vhost.name for vhost in read_facts(session, None).vhosts))
+        suggestion = did_you_mean(selection.vhost, _vhost_names(session))
         raise WrongArgument(f"there is no vhost {printable(selection.vhost)}{suggestion}")
     queues_by_name = _by_name(facts)
     wanted = [_wanted(queues_by_name, selection, name) for name in selection.names]
     plan = decide(facts, wanted, all_in=() if wanted else [vhost.name for vhost in facts.vhosts])
     return with_file_edits(survey.surveyed(session, plan), _defined_queues(session))
+
+
+def _vhost_names(session: Session) -> list[str]:
+    """Return the names of all vhosts. That is much quicker than reading their facts."""
+    evaluate = evaluator(session, members_cookie(session))
+    nodes = preferring(members.serving(session.store.snapshot()), session.settings.node)
+
+    def ask(node: str) -> list[str]:
+        return list(evaluate(node, json_answer("rabbit_vhost:list_names()"), conversion_facts.DEADLINE_SECONDS))
+
+    return first_evaluation(nodes, ask, "the vhosts could not be listed")
 
 
 def _defined_queues(session: Session) -> Sequence[Row]:

@@ -20,10 +20,11 @@ class Brokers:
             "a": [queue("orders", arguments={"x-max-length": 5}), queue("both"), queue("auto", auto_delete=True)],
             "b": [queue("both")],
         }
-        self.begun, self.plans = [], []
+        self.begun, self.plans, self.read = [], [], []
 
     def read_facts(self, _session, vhosts):
         rows = [VhostFacts(name, rows) for name, rows in self.queues.items() if vhosts is None or name in vhosts]
+        self.read += [row.name for row in rows]
         return ConversionFacts([MemberFacts("rabbit@a", "4.2.5", 2**30)], rows)
 
     def carry_out(self, _session, plan, say):
@@ -40,6 +41,7 @@ class Brokers:
 def brokers(bare, monkeypatch):
     made = Brokers()
     monkeypatch.setattr(planning, "read_facts", made.read_facts)
+    monkeypatch.setattr(planning, "_vhost_names", lambda _session: list(made.queues))
     monkeypatch.setattr(survey, "surveyed", lambda _session, plan: plan)
     monkeypatch.setattr(running, "carry_out", made.carry_out)
     monkeypatch.setattr(running, "unfinished", lambda _session: made.begun)
@@ -86,11 +88,12 @@ def test_these_change_nothing(brokers, capsys, words, code, said):
     assert brokers.plans == []
 
 
-def test_a_mistyped_vhost_gets_a_suggestion(brokers, capsys):
+def test_a_mistyped_vhost_gets_a_suggestion_for_which_no_queue_is_read(brokers, capsys):
     brokers.queues = {**brokers.queues, "/fog": []}
 
     assert run(["convert", "--all", "--vhost", "fog"]) == 64
     assert "no vhost fog. Did you mean /fog?" in capsys.readouterr().err
+    assert brokers.read == []
 
 
 def test_arguments_are_set_and_removed(brokers):
