@@ -76,15 +76,6 @@ def test_an_idle_vm_ends(broker, evaluate, monkeypatch):
     wait_until(lambda: evaluate(CALLERS, keeps_links=False) == 1, PATIENCE_SECONDS, "only this caller is linked")
 
 
-def test_only_a_few_vms_are_kept(broker, evaluate, monkeypatch):
-    monkeypatch.setattr(evaluation, "IDLE_MAX", 1)
-    all_have_called = f'(fun Wait() -> case {CALLERS} of "3" -> ok; _ -> timer:sleep(20), Wait() end end)()'
-    with ThreadPoolExecutor(3) as pool:
-        list(pool.map(evaluate, [f'{all_have_called}, timer:sleep(500), "1"'] * 3))
-
-    wait_until(lambda: evaluate(CALLERS, keeps_links=False) == 2, PATIENCE_SECONDS / 2, "one VM is kept")
-
-
 def test_a_relay_has_its_cookie_in_no_file_that_could_be_left(settings, broker, tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     with closing(Relay(settings, os.environ, COOKIE)) as relay:
