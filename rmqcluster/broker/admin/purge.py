@@ -6,6 +6,7 @@ Streams are left alone. RabbitMQ cannot purge one: only its retention removes it
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import Command
 from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import printable
@@ -101,8 +102,19 @@ def summary(entries: list[Entry]) -> dict[str, Any]:
     return {
         "queues": entries,
         "is_complete": all(entry["outcome"] != FAILED for entry in entries),
-        "text": "\n".join([*map(line, entries), f"queues: {len(entries)}"]),
+        "text": "\n".join([*map(line, entries), _total(entries)]),
     }
+
+
+def _total(entries: list[Entry]) -> str:
+    """Say how many of the queues were purged, or would be."""
+    if not entries:
+        return "there is no queue to purge"
+    outcomes = [entry["outcome"] for entry in entries]
+    queues = quantity(len(entries), "queue")
+    if PLANNED in outcomes:
+        return f"{outcomes.count(PLANNED):,} of {queues} would be purged"
+    return f"{outcomes.count(PURGED):,} of {queues} purged"
 
 
 def briefly(error: RmqclusterError) -> str:

@@ -7,7 +7,7 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 from collections.abc import Iterator
 
 from rmqcluster.base.amounts import and_more, plural
-from rmqcluster.base.commands import Advice, Command, ToolCommand
+from rmqcluster.base.commands import PLAN_CONVERSION, Advice, ToolCommand
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
@@ -15,7 +15,7 @@ from rmqcluster.cluster.core.versions import turned_off
 from rmqcluster.cluster.status.format import in_full, shown
 from rmqcluster.cluster.status.picture import Note, Picture
 
-CONVERT = Advice("make classic queues survive the loss of a disk: ", Command("convert --all --plan"))
+CONVERT = Advice("make classic queues survive the loss of a disk: ", PLAN_CONVERSION)
 ADD_REPLICAS = steps(
     Advice(
         "add replicas to a single-replica quorum queue: ",
@@ -72,7 +72,7 @@ def _no_room(count: int) -> Note:
     """Warn that this many queues were made classic for lack of memory."""
     queues = "1 queue is" if count == 1 else f"{count} queues are"
     reason = f"WARN {queues} classic, because no more quorum queues fitted into the members' memory"
-    advice = Advice("give the members more memory, or delete unused queues; then: ", Command("convert --all --plan"))
+    advice = Advice("give the members more memory, or delete unused queues; then: ", PLAN_CONVERSION)
     return Note(reason, do=advice, harmless=True, essential=True, is_warning=True)
 
 

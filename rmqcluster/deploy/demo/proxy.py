@@ -20,6 +20,7 @@ from rmqcluster.deploy.demo.tcp_ports import free_ports
 NAME = "proxy"
 PROGRAM = "haproxy"
 RESTARTS = "restarts with other members or ports, which disconnects its clients"
+RECONFIGURED = "restarts with a changed configuration, which disconnects its clients"
 USUAL_PORTS = {"amqp": 5672, "amqps": 5671, "mqtt": 1883, "mqtts": 8883, "stomp": 61613, "stomps": 61614}
 SOCKET = "haproxy.sock"
 
@@ -46,10 +47,12 @@ def differences(demo: DemoState, *, members_change: bool) -> tuple[str, ...]:
         return ()
     if not is_up(demo):
         return ("not running",)
+    if members_change:
+        return (RESTARTS,)
     with suppress(FileNotFoundError):
-        if not members_change and (directory(demo) / "haproxy.cfg").read_text() == _own_configuration(demo):
+        if (directory(demo) / "haproxy.cfg").read_text() == _own_configuration(demo):
             return ()
-    return (RESTARTS,)
+    return (RECONFIGURED,)
 
 
 def start(demo: DemoState, owner: Owner) -> DemoState:

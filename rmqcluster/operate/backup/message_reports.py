@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from rmqcluster.base.amounts import size_in_words
-from rmqcluster.base.commands import Command
+from rmqcluster.base.commands import PLAN_CONVERSION
 from rmqcluster.base.text import printable
 from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.message_restoring import MessagePlan, ShiftedStream, TargetQueue
@@ -53,7 +53,7 @@ def gap_warning(gaps: Sequence[SavedQueue]) -> str:
     counts = _listed([(queue, _number(queue.left_out)) for queue in gaps])
     return (
         f"the backup is written, but no backup can hold the messages of classic queues: {counts}. "
-        f"To see how they would become quorum queues, type:  {Command('convert --all --plan')}"
+        f"To see how they would become quorum queues, type:  {PLAN_CONVERSION}"
     )
 
 

@@ -20,6 +20,7 @@ from typing import IO
 
 from rmqcluster import __version__
 from rmqcluster.base.commands import CONVERT
+from rmqcluster.base.suggestions import did_you_mean
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import without_conversion
@@ -241,7 +242,11 @@ class _Writer:
 
 
 def _check_choice(contents: Inventory, choice: QueueChoice) -> None:
-    """Refuse a choice that names a missing queue, or one whose messages cannot be saved."""
+    """Refuse a choice that names a missing virtual host or queue, or a queue whose messages cannot be saved."""
+    vhosts = [row["name"] for row in contents.rows("vhosts")]
+    if choice.vhost is not None and choice.vhost not in vhosts:
+        suggestion = did_you_mean(choice.vhost, vhosts, "--vhost ")
+        raise WrongArgument(f"this cluster has no virtual host {printable(choice.vhost)}{suggestion}")
     chosen = choice.among(contents.queues, "this cluster")
     for key in chosen if choice.names else ():
         if (kind := contents.queues[key].kind) not in READABLE_TYPES:

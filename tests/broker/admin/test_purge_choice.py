@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.broker.admin.purge import chosen
+from rmqcluster.broker.admin.purge import FAILED, LEFT_ALONE, PLANNED, PURGED, chosen, planned, summary
 from rmqcluster.errors import WrongArgument
 
 QUEUES = [{"vhost": vhost, "name": name} for vhost, name in ["Aa", "Ab", "Bb", "Bc"]]
@@ -38,3 +38,17 @@ def test_a_doubtful_choice_purges_nothing(names, vhost, words):
 def test_a_mistyped_name_gets_a_suggestion(names, vhost, meant):
     with pytest.raises(WrongArgument, match=rf"Nothing was purged\. Did you mean {meant}\?"):
         chosen([{"vhost": "/fog", "name": "orders"}], names, vhost)
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "total"),
+    [
+        ([PURGED], "1 of 1 queue purged"),
+        ([PURGED, FAILED, LEFT_ALONE], "1 of 3 queues purged"),
+        ([PLANNED, LEFT_ALONE], "1 of 2 queues would be purged"),
+    ],
+)
+def test_the_last_line_counts_only_the_queues_that_are_emptied(outcomes, total):
+    entries = [planned(QUEUES[0]) | {"outcome": outcome} for outcome in outcomes]
+
+    assert summary(entries)["text"].splitlines()[-1] == total

@@ -33,6 +33,10 @@ def test_it_follows_the_members():
         assert "not running: the proxy" in demo.run("--demo", "status", code=1)
         demo.run("--demo", "up")
 
+        with (proxy.directory(first) / "haproxy.cfg").open("a") as configuration:
+            configuration.write("# as another release wrote it\n")
+        assert proxy.RECONFIGURED in demo.run("--demo", "up", "--yes")
+
         (first.directory / "enabled_plugins").write_text("[rabbitmq_management,rabbitmq_stomp].\n")
         assert proxy.RESTARTS in demo.run("--demo", "up", "--yes")
         assert logs_in_with_stomp(demo.state)

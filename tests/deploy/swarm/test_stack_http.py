@@ -94,7 +94,7 @@ def test_every_queue_is_purged(management: Management) -> None:
     assert answer["is_complete"]
     assert management.purged == ["/fog a", "/ b/c d"]
     assert answer["text"].splitlines() == [
-        *("/fog a: purged (3 ready)", "/ b/c d: purged (unknown ready)", "queues: 2")
+        *("/fog a: purged (3 ready)", "/ b/c d: purged (unknown ready)", "2 of 2 queues purged")
     ]
 
 
@@ -157,7 +157,7 @@ def test_no_queue_is_fine(management: Management) -> None:
     answer = ask(management, PurgeRequest())
 
     assert answer["is_complete"]
-    assert answer["text"] == "queues: 0"
+    assert answer["text"] == "there is no queue to purge"
 
 
 def test_a_wrong_login_purges_nothing(management: Management) -> None:

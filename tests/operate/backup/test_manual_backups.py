@@ -102,6 +102,14 @@ def test_the_messages_of_a_durable_classic_queue_are_a_gap(broker, run, queues):
     assert recorded(broker)["gaps"] == {"queues": 1, "messages": 4}
 
 
+def test_a_mistyped_virtual_host_is_not_taken_for_an_empty_one(run, queues):
+    code, said = run("backup", "b.zip", "--vhost", "fog")
+
+    assert (code, os.listdir()) == (64, [])
+    assert "has no virtual host fog. Did you mean --vhost /fog?" in said
+    assert run("backup", "b.zip", "--vhost", "/fog")[0] == 0
+
+
 def test_an_unattended_failure_is_recorded_until_a_backup_succeeds(broker, run, queues, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(sys.stderr, "isatty", lambda: True)
