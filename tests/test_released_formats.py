@@ -1,4 +1,4 @@
-"""The small records that the previous release wrote are still understood. A damaged one is ignored without an error,
+"""The small records that earlier releases wrote are still understood. A damaged one is ignored without an error,
 so each test shows that the record has an effect.
 """
 
@@ -50,11 +50,17 @@ def release(tmp_path_factory):
     return releases.unpack(releases.PREVIOUS, tmp_path_factory.mktemp("release"))
 
 
-def test_its_progress_shows_a_loss_and_is_continued(release, tmp_path):
+@pytest.fixture(scope="module", params=[releases.RELEASE_0_18, releases.PREVIOUS])
+def writer(request, tmp_path_factory):
+    """A release whose files may be on a volume."""
+    return releases.unpack(request.param, tmp_path_factory.mktemp("writer"))
+
+
+def test_its_progress_shows_a_loss_and_is_continued(writer, tmp_path):
     wal = tmp_path / NODE / "quorum" / NODE / WAL
     wal.parent.mkdir(parents=True)
     wal.write_bytes(WAL_CONTENT)
-    releases.python(release, os.environ, "-c", RECORD_PROGRESS, str(tmp_path))
+    releases.python(writer, os.environ, "-c", RECORD_PROGRESS, str(tmp_path))
     volume = DataVolume(SimpleNamespace(node=NODE, paths=SimpleNamespace(mnesia_base=tmp_path)))
 
     def loss_with(content):
@@ -72,8 +78,8 @@ def test_its_progress_shows_a_loss_and_is_continued(release, tmp_path):
     assert f"but {len(WAL_CONTENT) + 4} were synced" in loss_with(WAL_CONTENT)
 
 
-def test_its_notified_risks_are_not_repeated_early_and_get_their_all_clear(release, tmp_path):
-    topics = releases.python(release, os.environ, "-c", NOTIFY_RISKS, str(tmp_path)).split()
+def test_its_notified_risks_are_not_repeated_early_and_get_their_all_clear(writer, tmp_path):
+    topics = releases.python(writer, os.environ, "-c", NOTIFY_RISKS, str(tmp_path)).split()
     risk = Risk("it expires", "renew it", reminder_days=7)
 
     def is_news(topic, current_risk, days_later):

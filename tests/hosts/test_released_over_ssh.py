@@ -18,16 +18,16 @@ def releases_of(shop):
 def test_the_update_loses_no_message_and_changes_nothing_for_clients(tmp_path):
     with systemd_hosts(NAMES) as testbed:
         before = Workstation(testbed, unpack(PREVIOUS, tmp_path / "release"), tmp_path / "shop")
-        before.type("init", "--hosts", ",".join(NAMES))
+        before.type("init", "--hosts", ",".join(NAMES), "--no-production")  # the counted traffic has no TLS
         before.type("up")
         assert releases_of(before) == {PREVIOUS_VERSION}
         shop = Workstation(testbed, install(tmp_path), before.directory)
 
-        offers = shop.type("up", "--plan")
-        with shop.counted_traffic():  # without TLS, as that release began
+        plan = shop.type("up", "--plan")
+        with shop.counted_traffic():
             shop.type("up")
 
         assert releases_of(shop) == {__version__}
-        assert "TLS=both" in offers
+        assert f"rmqcluster: {PREVIOUS_VERSION}" in plan
         assert "up to date" in shop.type("up")
         assert "HEALTHY" in shop.type("status")

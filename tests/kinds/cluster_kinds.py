@@ -78,7 +78,7 @@ def demo(top: Path) -> Iterator[Operator]:
 @contextmanager
 def swarm(top: Path) -> Iterator[Operator]:
     with one_manager() as manager:
-        yield deploy(manager, top, images.PROJECT, [])
+        yield deploy(manager, top, images.PROJECT)
 
 
 @contextmanager
@@ -93,12 +93,12 @@ def one_manager() -> Iterator[Host]:
             raise
 
 
-def deploy(manager: Host, top: Path, code: Path, group: Sequence[str], typed: Path = images.PROJECT) -> Operator:
-    """With the rmqcluster in `code`, whose verbs are in `group`. The operator has that in `typed`, and is elsewhere."""
+def deploy(manager: Host, top: Path, code: Path, typed: Path = images.PROJECT) -> Operator:
+    """With the rmqcluster in `code`. The operator has that in `typed`, and is elsewhere."""
     stack, directory = top / "stack", top / "operator"
     stack.mkdir()
     directory.mkdir()
-    deployer = Operator(stack, group, partial(_on_manager, manager, code, stack))
+    deployer = Operator(stack, [], partial(_on_manager, manager, code, stack))
     deployer.run("init .")
     environment.set_values(stack / ".env", {"SINGLE_HOST": "1", "TASKS": "no", "RMQCLUSTER_SIZE": "1", **NO_PRODUCTION})
     deployer.run("up")

@@ -39,7 +39,7 @@ def operator(request, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Oper
             (deployed / "Dockerfile.test").write_text(ITS_IMAGE)
             options = "--network", "none", "--tag", IMAGE, "--file", str(deployed / "Dockerfile.test")
             manager.docker("build", *options, str(deployed), seconds=MAKE_SECONDS)
-        operator = deploy(manager, top, deployed, [] if deployed == PROJECT else ["swarm"], typed)
+        operator = deploy(manager, top, deployed, typed)
         member = manager.docker("ps", "--quiet", "--filter", "name=fog_rabbitmq1")
         versions = manager.docker("exec", member, "rmqcluster", "--version"), operator.run("--version").stdout
         assert [__version__ in version for version in versions] == [deployed == PROJECT, typed == PROJECT]

@@ -1,25 +1,14 @@
-"""A demo of an earlier release, and the applications that run against it."""
+"""The applications that run against the demo of an earlier release."""
 
 import re
-from contextlib import ExitStack, contextmanager
-from pathlib import Path
-from tempfile import TemporaryDirectory
+from contextlib import ExitStack
 
-from rmqcluster.deploy.demo import acts, tcp_ports
 from rmqcluster.deploy.demo.state import HOST
 from tests.support.clusters.cluster import await_ready
-from tests.support.clusters.demo_checks import print_logs
-from tests.support.clusters.typed_demo import TypedDemo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.released_shop import running
 from tests.support.releases import ROOT, python
 
-WITHIN_PORTS = """
-from rmqcluster.__main__ import main
-from rmqcluster.demo import tcp_ports
-tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = {}, {}
-raise SystemExit(main())
-"""
 GIVE_UP = """
 from rmqcluster.client import Consumer
 with Consumer("app1.orders") as consumer:
@@ -30,25 +19,6 @@ POST_AN_ORDER = """
 import io
 application({"wsgi.input": io.BytesIO(b"a lamp"), "CONTENT_LENGTH": "6"}, lambda status, headers: print(status))
 """
-
-
-@contextmanager
-def demo_of(installed, size=3):
-    """Made by the `demo up --tasks` of the rmqcluster in that directory, which also runs every later command."""
-    with TemporaryDirectory(prefix="rmqcluster-test-") as name:
-        demo = TypedDemo(Path(name))
-        demo.top.chmod(0o755)
-        demo.environment["PYTHONPATH"] = str(installed)
-        command = WITHIN_PORTS.format(tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT)
-        try:
-            print(python(installed, demo.environment, "-c", command, "demo", "up", "--tasks", f"--nodes={size}"))
-            yield demo
-        except BaseException:
-            print_logs(demo.directory)
-            raise
-        finally:
-            if acts.is_there(demo.directory):
-                acts.down(demo.directory, print)
 
 
 def secret(demo, name):

@@ -15,11 +15,12 @@ import pytest
 from rmqcluster import __version__
 from rmqcluster.deploy.demo import acts, clients, layout, proc, state, tasks, tcp_ports
 from rmqcluster.deploy.demo.state import APP_ROLE
-from tests.matrix.released_rig import demo_of, secret
+from tests.matrix.released_rig import secret
 from tests.support.clusters.cluster import FAST, Cluster
 from tests.support.clusters.demo_checks import logs_with_bugs, releases_of_members
 from tests.support.clusters.scene import identity, publish, take
 from tests.support.common import PATIENCE_SECONDS
+from tests.support.released_demo import demo_of
 from tests.support.released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
 from tests.support.releases import ROOT, checked_out, install_this_code, python
 

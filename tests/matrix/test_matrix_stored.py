@@ -1,7 +1,8 @@
 """Row K17: what an earlier release stored opens after an update, and the programs of its manual still run.
 
 That release's own code writes everything, on one demo of one member. Each test can run alone, but together they need
-this order. The journey updates three members under load, and `test_migration_update` has the journal of a migration.
+this order. The journey updates three members under load, `test_migration_update` has the journal of a migration, and
+`test_matrix_stored_messages` has restore points and backups with messages.
 """
 
 import json
@@ -27,9 +28,10 @@ from tests.support.conversion_rig import assert_nothing_is_left, kill_at
 from tests.support.frameworks_rig import sentry  # noqa: F401 - a fixture
 from tests.support.lived_in import CLASSIC, EVERYTHING, PASSWORD, QUORUM, USER, VHOST
 from tests.support.migration_rig import fill, take
+from tests.support.released_demo import demo_of
 from tests.support.released_shop import MadeByHand, Manual
 from tests.support.released_values import ShopWithKeys, ShopWithValues
-from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, ROOT, checked_out, install_this_code, python
+from tests.support.releases import PREVIOUS_VERSION, RELEASE_0_18, ROOT, checked_out, install_this_code, on_demo, python
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800), pytest.mark.xdist_group("stored")]
 RELEASES = {
@@ -38,7 +40,8 @@ RELEASES = {
     "0.15.0": ("a227bcef", ShopWithKeys, ["../backups", "--keep", "3"]),
     "0.16.0": ("a848b054", ShopWithKeys, ["../backups", "--keep", "3"]),
     "0.17.0": ("6c543570", ShopWithKeys, ["../backups", "--keep", "3"]),
-    PREVIOUS_VERSION: (PREVIOUS, ShopWithKeys, ["../backups", "--keep", "3"]),
+    "0.18.2": (RELEASE_0_18, ShopWithKeys, ["../backups", "--keep", "3"]),
+    "0.19.0": ("6e3c367a", ShopWithKeys, ["../backups", "--keep", "3", "--no-messages"]),
 }
 DEPOT, BACKLOG = "depot", 5000  # a virtual host of its own, since an unfinished conversion keeps its clients out
 POLICY = {"vhost": "/fog", "name": "brief", "pattern": "^brief$", "definition": {"message-ttl": 1000}}
@@ -64,14 +67,14 @@ class UpdatedDemo:
 def updated(request):
     version = request.param
     commit, shop_class, backup_arguments = RELEASES[version]
-    with checked_out(commit) as release, checked_out(commit) as installed, released.demo_of(installed, 1) as demo:
+    with checked_out(commit) as release, checked_out(commit) as installed, demo_of(installed, 1) as demo:
         manual = Manual(release)
         shop, by_hand = shop_class(release, manual, demo.top / "shop"), MadeByHand(demo.servers, demo.management)
         demo.cwd = shop.place
         assert version in demo.run("--version")
         by_hand.move_in()
-        apply_definitions(demo)
-        demo.run("demo", "app", *shop.modules, "--secrets", "secrets")  # as those releases spell it
+        apply_definitions(demo, release)
+        demo.run(on_demo(release), "app", *shop.modules, "--secrets", "secrets")
         shop.open(tasks.url_as(demo.state, tasks.APP_USER, released.secret(demo, APP_ROLE)), tasks.url(demo.state))
         python(release, released.settings(demo), "-c", manual.program("# An application, with pika") + released.GIVE_UP)
         export_messages(demo)
@@ -92,13 +95,13 @@ def as_user(demo, vhost):
     return Servers([Server(HOST, demo.state.node(1).amqp_port, USER, PASSWORD, vhost)])
 
 
-def apply_definitions(demo):
+def apply_definitions(demo, release):
     file = demo.directory / "definitions.json"
     definitions = json.loads(file.read_text())
     definitions.setdefault("policies", []).append(POLICY)
     definitions.setdefault("global_parameters", []).append(MARK)
     file.write_text(json.dumps(definitions))
-    demo.run("demo", "up", "--yes")  # as those releases spell it
+    demo.run(on_demo(release), "up", "--yes")
 
 
 def export_messages(demo):

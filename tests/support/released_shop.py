@@ -16,7 +16,7 @@ from rmqcluster.tasks import Tasks
 from tests.chaos.account import ENDS
 from tests.support.common import PATIENCE_SECONDS, child_process, wait_until
 from tests.support.lived_in import CLASSIC, EVERYTHING, PASSWORD, PERSISTENT, POLICY, USER, VHOST, LivedIn
-from tests.support.releases import python
+from tests.support.releases import is_before_0_19, python
 
 WITH_FUNCTIONS = "444c79a"
 NO_PROGRAMS = ("python.md", "adding-an-operation.md")  # signatures, and pieces of rmqcluster's own source
@@ -197,8 +197,9 @@ class Shop:
     def run_the_manuals_programs(self, code):
         """Those that submit tasks."""
         assert self._run(code, self._manual.program("# Submits a task")).startswith("Hello, Ada!")
-        link = self._run(code, self._manual.program("from rmqcluster.tasks import TaskFailed"))
-        assert link.strip() == self._links(8)[7].replace("shop.example", "example.org")
+        if is_before_0_19(self._release):  # The manuals from 0.19.0 on lack this one.
+            link = self._run(code, self._manual.program("from rmqcluster.tasks import TaskFailed"))
+            assert link.strip() == self._links(8)[7].replace("shop.example", "example.org")
         [port] = free_ports(1)
         server = "-m", "aiohttp.web", "-H", HOST, "-P", str(port), "shop.web:create_app"
 

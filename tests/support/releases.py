@@ -1,6 +1,7 @@
 """Earlier releases, from this repository's history."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -11,11 +12,13 @@ from tempfile import TemporaryDirectory
 
 from rmqcluster.base.process import syscalls
 from rmqcluster.broker.version import find_scripts
+from rmqcluster.cluster.core.versions import is_older
 from tests.support.common import PATIENCE_SECONDS
 
 ROOT = Path(__file__).parents[2]
 PREVIOUS = "6e3c367a"
 PREVIOUS_VERSION = "0.19.0"
+RELEASE_0_18 = "24dcc2d9"  # cannot run beside this release, but what it stored has to open
 SYSTEM_CALLS = """
 import os, signal
 from rmqcluster import syscalls
@@ -30,6 +33,17 @@ def unpack(commit: str, place: Path) -> Path:
     packed = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True)
     subprocess.run(["tar", "-x"], cwd=place, input=packed.stdout, check=True)
     return place
+
+
+def is_before_0_19(release: Path) -> bool:
+    """Tell whether the release in this directory is from before 0.19.0. Those spell `demo up` and `swarm up`."""
+    [version] = re.findall(r'^__version__ = "(.*)"', (release / "rmqcluster/__init__.py").read_text(), re.MULTILINE)
+    return is_older(version, "0.19.0")
+
+
+def on_demo(release: Path) -> str:
+    """The word that sends this release's `up` or `app` to the demo."""
+    return "demo" if is_before_0_19(release) else "--demo"
 
 
 def text_of(commit: str, path: str) -> str:

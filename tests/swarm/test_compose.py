@@ -27,6 +27,7 @@ pytestmark = pytest.mark.timeout(1800)
 COMPOSE = "docker compose -f compose.dev.yml"
 CURL = "curl -fsS --noproxy '*' --max-time 5"
 RELEASED = "a227bcef"
+LATER_RELEASES = (releases.RELEASE_0_18, releases.PREVIOUS)
 SHARED_BYTES = 2 * 2**30
 OWN_NAMES = ("redis", "proxy", "secrets", "ready")  # of an application
 MQTT_ACCEPTED = b"\x20\x02\x00\x00"
@@ -140,7 +141,9 @@ def test_the_shipped_compose_file(host: Host, images: Images, tmp_path: Path) ->
     assert host.docker("volume", "ls", "--quiet", "--filter=name=rmqcluster-dev") == ""
 
 
-@pytest.mark.parametrize("commit", [RELEASED, pytest.param(releases.PREVIOUS, marks=pytest.mark.release)])
+@pytest.mark.parametrize(
+    "commit", [RELEASED, *(pytest.param(commit, marks=pytest.mark.release) for commit in LATER_RELEASES)]
+)
 def test_a_released_project_keeps_its_messages_and_secrets(
     host: Host, images: Images, tmp_path: Path, commit: str
 ) -> None:

@@ -19,10 +19,10 @@ from tests.support.drivers.on_swarm import SwarmDriver
 from tests.support.drivers.traffic import Traffic
 from tests.support.drivers.validator import validated
 from tests.support.released_shop import WITH_FUNCTIONS, MadeByHand, Manual, Shop
-from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, unpack
+from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, is_before_0_19, unpack
 from tests.support.swarm import engine_suite
 from tests.support.swarm.hosts import Host
-from tests.support.swarm.images import IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
+from tests.support.swarm.images import BACKUP_IMAGE, IMAGE, PROJECT, SCHEDULER_IMAGE, Images, member_on, tag_member
 from tests.support.swarm.stack import BROKERS, MAKE_SECONDS, POSTGRES, restarted
 from tests.support.swarm.swarms import Swarm
 
@@ -44,7 +44,7 @@ COPY rmqcluster /opt/rmqcluster/rmqcluster
 RUN python3 -m compileall -q /opt/rmqcluster/rmqcluster
 USER rabbitmq
 """
-BASES = {IMAGE: f"{SCHEDULER_IMAGE}:latest-build", SCHEDULER_IMAGE: SCHEDULER_IMAGE}
+BASES = {IMAGE: f"{SCHEDULER_IMAGE}:latest-build", SCHEDULER_IMAGE: SCHEDULER_IMAGE, BACKUP_IMAGE: BACKUP_IMAGE}
 DATABASE, START_SCRIPT = f"{POSTGRES}:5432", "image/postgres-start.sh"
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
@@ -94,7 +94,7 @@ def test_a_stack_of_the_previous_release_is_updated(images: Images, single: Swar
     assert "HEALTHY" in typed(release, "status")
     assert "Hello, Cy" in typed(release, "task", "submit", "hello", "--wait", "--payload", "Cy")
     assert "fog_" in host.docker("volume", "ls")
-    typed(release, "clean", "--stack", "fog")
+    typed(release, "clean", "--name", "fog")
     assert "fog_" not in host.docker("volume", "ls")
 
 
@@ -171,7 +171,7 @@ def test_an_old_stack_with_tasks_opens_and_its_backup_restores(images: Images, s
 
 def swarm_in(place: Path, host: Host, variables: dict[str, str], code: Path, *words: str, exit_code: int = 0) -> str:
     """The output of the rmqcluster in `code`."""
-    group = [] if code == PROJECT else ["swarm"]  # as that release spells it
+    group = ["swarm"] if is_before_0_19(code) else []
     command = ["env", "--chdir", str(place), sys.executable, "-P", "-m", "rmqcluster", *group, *words]
     done = host.run(*command, environment={"PYTHONPATH": str(code), **variables}, seconds=MAKE_SECONDS)
     print(f"$ {code.name}: {' '.join(words)}\n{done.stdout}{done.stderr}", flush=True)

@@ -179,7 +179,6 @@ def test_a_key_tells_such_arguments_apart(echoing, first, second):
         echoing.submit(echo, second, key="k")
 
 
-BEFORE_EXACT_VALUES = "24dcc2d9"  # 0.18.2
 OLD_VALUES = """[(1, 2), {7: 3, None: 1, 0.5: 2}, [Status.ODD, Size.M], ("~a", UUID(int=7), bytearray(b"a"), {1: 2})]"""
 OLD_APPLICATION = f"""
 import sys
@@ -198,7 +197,7 @@ with Tasks(sys.argv[1]) as tasks:
 
 @pytest.mark.ci
 def test_the_stored_tasks_of_0_18_keep_their_keys_and_get_results_that_it_reads(filled, echoing, tmp_path):
-    release = releases.unpack(BEFORE_EXACT_VALUES, tmp_path)
+    release = releases.unpack(releases.RELEASE_0_18, tmp_path)
     ids = releases.python(release, os.environ, "-c", OLD_APPLICATION, filled.url).split()
     values = [(1, 2), {7: 3, None: 1, 0.5: 2}, [Status.ODD, Size.M], ("~a", UUID(int=7), bytearray(b"a"), {1: 2})]
 

@@ -1,47 +1,31 @@
 """A migration that an earlier release began goes on across an update and cookie rotations, and can be finished."""
 
-from pathlib import Path
-from tempfile import TemporaryDirectory
-
 import pytest
 
-from rmqcluster.deploy.demo import acts, tcp_ports
 from rmqcluster.operate.transfer.mover import Mover
 from tests.support import migration_rig as rig
 from tests.support import stock
 from tests.support.clusters.demo_site import DemoSite
-from tests.support.clusters.typed_demo import TypedDemo
 from tests.support.common import rabbitmq_of, wait_until
 from tests.support.conversion_rig import SECONDS
 from tests.support.migration_rig import BULK, PASSWORD, USER, VHOST
-from tests.support.releases import PREVIOUS, checked_out, install_this_code, python
+from tests.support.released_demo import demo_of
+from tests.support.releases import PREVIOUS, RELEASE_0_18, checked_out, install_this_code
 
 pytestmark = [pytest.mark.release, pytest.mark.broker, pytest.mark.timeout(1500)]
 WITHOUT_SIGNATURES = "a4d8dd7a"
-DEMO_UP = (
-    "import sys; from rmqcluster.demo import tcp_ports; from rmqcluster.cli.main import run;"
-    "tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = {}, {}; sys.exit(run(['demo', 'up', '--nodes', '1']))"
-)
 
 
 @pytest.fixture
 def earlier_demo(release):
     """The demo, and the directory with the rmqcluster that runs it."""
-    with checked_out(release) as installed, TemporaryDirectory(prefix="rmqcluster-test-") as name:
-        demo = TypedDemo(Path(name))
-        demo.top.chmod(0o755)
-        demo.cwd = name
-        demo.environment |= {"PYTHONPATH": str(installed), "RMQCLUSTER_SOURCE_PASSWORD": stock.PASSWORD}
-        try:
-            python(installed, demo.environment, "-c", DEMO_UP.format(tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT))
-            yield demo, installed
-        finally:
-            demo.print_logs()
-            if acts.is_there(demo.directory):
-                acts.down(demo.directory, print)
+    with checked_out(release) as installed, demo_of(installed, 1, options=()) as demo:
+        demo.cwd = demo.top
+        demo.environment["RMQCLUSTER_SOURCE_PASSWORD"] = stock.PASSWORD
+        yield demo, installed
 
 
-@pytest.mark.parametrize("release", [WITHOUT_SIGNATURES, PREVIOUS])
+@pytest.mark.parametrize("release", [WITHOUT_SIGNATURES, RELEASE_0_18, PREVIOUS])
 def test_forwarding_goes_on_and_the_password_goes_only_to_a_named_source(earlier_demo, release):
     demo, installed = earlier_demo
     site = DemoSite(demo)

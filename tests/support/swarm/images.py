@@ -88,8 +88,9 @@ def build(suite: str, older: Iterable[str] = (), *, with_offline_base: bool = Fa
                 _build_older(engine, suite, series)
             if with_offline_base:
                 file = "tests/support/swarm/offline.Dockerfile"
-                lock = releases.text_of(releases.PREVIOUS, "requirements/image.txt")
-                arguments = [f"BASE={names['RABBITMQ_BASE']}", f"RELEASED_LOCK={lock}"]
+                arguments = [f"BASE={names['RABBITMQ_BASE']}"]
+                for name, commit in {"RELEASED_LOCK": releases.PREVIOUS, "EARLIER_LOCK": releases.RELEASE_0_18}.items():
+                    arguments.append(f"{name}={releases.text_of(commit, 'requirements/image.txt')}")
                 _docker_build(engine, OFFLINE_BASE, file, arguments, PROJECT)
             engine.docker("image", "prune", "--force", seconds=BUILD_SECONDS)  # those that these replaced
             engine.stop()
