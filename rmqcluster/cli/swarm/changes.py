@@ -195,7 +195,7 @@ def roll_out(
                 drain.await_drained(inside, progress)
             backup_code = backup_steps.finish()
         code = _say_outcome(inside, target.project.has_tasks, plan, survey, is_brief=True)
-        _say_addresses(inside, prepared.project, survey.adopting)
+        _say_addresses(inside, prepared.project, survey.adopting is True)
         return max(code, backup_code, rollout.report_drift(plan, options))
 
 

@@ -5,7 +5,7 @@ old one last, and then the new one loses its mark. So at most one copy can start
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum, auto
 from typing import Any
 
@@ -42,7 +42,7 @@ class DataCopy:
         """Read the report of any release. Raises KeyError if it lacks a field without which a move could lose data."""
         if missing := [name for name in _NEEDED if name not in document]:
             raise KeyError(", ".join(missing))
-        return cls(**known_fields(cls, document) | {"role": Role(document["role"])})
+        return replace(cls(**known_fields(cls, document)), role=Role(document["role"]))
 
     @property
     def is_marked(self) -> bool:

@@ -283,7 +283,7 @@ def is_back(o: Observed, seat: Seat) -> bool:
     has_new_process = seat.runs and seat.instance != before.instance
     # The cluster may still report the supervisor from before the restart as ready.
     has_new_supervisor = not member.instance or member.instance != before.supervisor
-    return has_new_process and member.ready and not member.drained and has_new_supervisor
+    return has_new_process and member.ready is True and member.drained is False and has_new_supervisor
 
 
 def _client_obstacle(o: Observed, seat: Seat, before: Underway) -> Await | Failing | None:

@@ -69,6 +69,12 @@ def test_the_lease_holder_finishes_and_status_is_not_healthy_meanwhile(member, s
     assert shop.take("orders") == list(range(BACKLOG))
 
 
+def test_a_mistyped_vhost_gets_the_name_from_the_broker(member, shop):
+    done = member.cluster.cli(1, "convert", "--all", "--vhost", f"{shop.vhost}x")
+
+    assert (done.returncode, f"Did you mean {shop.vhost}?" in done.stderr) == (64, True), done.stderr
+
+
 def test_a_second_command_waits_for_the_lease_holder(member, shop):
     shop.fill("orders", 10 * BACKLOG)
     shop.kill_convert_at("replacing", "orders")
