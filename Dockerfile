@@ -1,6 +1,6 @@
 # One broker of the cluster with its supervisor as PID 1, on any image that follows the official one's conventions.
 # `rmqcluster build` passes the base that .env asks for; this default is that of a new .env.
-ARG BASE=rabbitmq:4.3-management
+ARG BASE=rabbitmq:4.4-management
 
 # The same interpreter makes the byte code that later reads it; pip stays behind in this stage.
 FROM ${BASE} AS build

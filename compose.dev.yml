@@ -50,7 +50,7 @@ x-haproxy: &haproxy
 services:
   secrets: # generates those that are missing, and exits
     <<: *image
-    build: {context: ., args: {BASE: "${DEV_RABBITMQ_BASE:-rabbitmq:4.3-management}"}}
+    build: {context: ., args: {BASE: "${DEV_RABBITMQ_BASE:-rabbitmq:4.4-management}"}}
     entrypoint: [sh, -ec]
     command:
       - |

@@ -7,7 +7,7 @@
 #   images.sh broker redis        some of them
 #   STANDIN=trixie images.sh      a stand-in from that suite (sid, trixie, bookworm), whatever can be pulled
 #   BUILD_NETWORK=host images.sh  build in that network, for an engine whose bridge has no way out
-#   RABBITMQ_SERIES=4.3 images.sh the official image of that series; without it, of 4.1
+#   RABBITMQ_SERIES=4.4 images.sh the official image of that series; without it, of 4.1
 #   RABBITMQ_VARIANT=ubuntu …     that variant of it; without it, alpine
 # A stand-in that is here is kept: Debian's versions move on. STANDIN= builds it again if its sources have changed.
 # A stack that exists (STACK) goes on with the stand-ins that are here, while the official images cannot be had.

@@ -29,7 +29,7 @@ from rmqcluster.broker.version import find_scripts
 from rmqcluster.cluster.core.logins import AMQP, AMQPS, UNTESTABLE, LoginCheck
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.queues import temporary
-from rmqcluster.cluster.core.versions import RECOMMENDED, can_run_janitor, may_confirm_early
+from rmqcluster.cluster.core.versions import can_run_janitor
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.status.model import Status
@@ -225,9 +225,6 @@ def peers(view: StoreView | None, settings: Settings) -> Iterator[Finding]:
         level = Level.OK if len(versions) == 1 else Level.WARN
         fix = "" if level is Level.OK else "finish the upgrade: mixed versions are only supported during one"
         yield Finding("rabbitmq", level, f"members run {', '.join(map(shown, versions))}", fix)
-    if settings.policy.size > 1 and (affected := ", ".join(map(shown, filter(may_confirm_early, versions)))):
-        text = f"just after a change of leader, {affected} can confirm a message before a majority has stored it"
-        yield Finding("confirms", Level.WARN, text, f"upgrade to RabbitMQ {RECOMMENDED} or later: docs/versions.md")
 
 
 def temporary_queues(view: StoreView | None, settings: Settings) -> Iterator[Finding]:

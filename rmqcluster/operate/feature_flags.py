@@ -19,11 +19,10 @@ from rmqcluster.cluster.control.request import check_free
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.cluster.core.records import Event
-from rmqcluster.cluster.core.versions import KHEPRI, series
+from rmqcluster.cluster.core.versions import KHEPRI, MESSAGE_BACKUPS
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, StoreUnavailable
 from rmqcluster.operate import khepri, machine_versions
-from rmqcluster.operate.backup.batches import MESSAGE_SERIES
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER
 from rmqcluster.operate.machine_versions import OldMachine
 from rmqcluster.operate.operation_progress import operator
@@ -96,7 +95,7 @@ class FeatureFlags:
         return survey
 
     def _messages_backup_at(self, survey: FlagSurvey) -> int | None:
-        if any(series(version) not in MESSAGE_SERIES for version in survey.versions.values() if version):
+        if any(not MESSAGE_BACKUPS.works_on(version) for version in survey.versions.values() if version):
             return None
         client = replace(self._api.administrator(survey.address), seconds=READ_SECONDS)
         parameters = large_parameters.by_name(client.rows("/api/global-parameters"))

@@ -16,6 +16,7 @@ from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.errors import NotRunning
 from tests.chaos.account import FUNCTION_ONCE, SHARED
 from tests.chaos.load import END_SECONDS, RECORD, SCHEDULERS, Load, Say
+from tests.support.accepted_version import accepting
 
 PROCESSES = (*SCHEDULERS, *tasks.WORKERS, "postgres")
 JOBS = Path(__file__).with_name("app")
@@ -89,7 +90,7 @@ class Trial(Load):
 def on_demo(drawn: random.Random, say: Say) -> Iterator[Load]:
     """One of its own."""
     with TemporaryDirectory() as place:
-        demo = acts.up(Path(place) / "demo", 3, say, choice=os.environ.get("RABBITMQ"))
+        demo = acts.up(Path(place) / "demo", 3, say, choice=os.environ.get("RABBITMQ"), settings=accepting())
         try:
             trial = Trial(demo, layout.find_owner(), drawn, say)
             trial.add_functions()

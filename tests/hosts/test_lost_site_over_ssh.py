@@ -20,7 +20,7 @@ def deploy_on_4_2(shop, *words):
         parent = host.path(str(prefix.parent))
         parent.mkdir(parents=True)
         succeed("cp", "-a", prefix, parent)
-    shop.set(RMQCLUSTER_RABBITMQ_DIR=f"{prefix}/lib/rabbitmq")
+    shop.set(RMQCLUSTER_RABBITMQ_DIR=f"{prefix}/lib/rabbitmq", RABBITMQ_SERIES="4.2")
     shop.type(*words)
 
 

@@ -158,6 +158,7 @@ def pattern(expression: str, allowed: str) -> Parser[str]:
 
 
 port = whole_number(1, 65535)
+series = pattern(r"[0-9]{1,2}\.[0-9]{1,2}", "a series without its patch number, such as 4.2")
 user = pattern(r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,127}", "up to 128 of A-Z a-z 0-9 _ . @ -, not starting with . @ or -")
 
 

@@ -43,6 +43,7 @@ class Policy:
     grace_seconds: float = 15.0  # how long silence has to last before anything is done that cannot be undone
     set_aside: bool = True
     accepted_links: tuple[tuple[str, str], ...] = ()  # pairs of node names
+    accepted_rabbitmq: str | None = None  # a series, such as "4.2"
     replicas_max: int = 3
 
     @property

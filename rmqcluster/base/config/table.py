@@ -104,6 +104,9 @@ SET_ASIDE = _policy.shown("RMQCLUSTER_SET_ASIDE", "true", parse.boolean, service
 """whether a member's broker is stopped while bad links, stalls or a failing disk make it hold up the others"""
 ACCEPTED_LINKS = _policy.shown("RMQCLUSTER_ACCEPTED_LINKS", None, parse.node_pairs, services=MEMBERS)
 """links whose packet loss is no fault, each as two node names with a slash between them, separated by commas"""
+ACCEPTED_RABBITMQ = _policy.shown("RMQCLUSTER_ACCEPTED_RABBITMQ", None, parse.series, services=MEMBERS)
+"""a series of RabbitMQ, such as 4.2, whose [missing protections](versions.md#a-version-that-lacks-protections) cause no
+warning"""
 PEER_TIMEOUT = _general.shown(
     "RMQCLUSTER_PEER_TIMEOUT_SECONDS", "15", parse.seconds(0.5, 600, or_zero=True), services=MEMBERS
 )

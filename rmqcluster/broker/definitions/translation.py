@@ -7,11 +7,9 @@ the classic queue's, `policy` is its effective policy's definition, and `version
 from collections.abc import Iterator
 
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, Concern, ConcernKind, Row
-from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import CONVERSIONS, is_older
 
-# The oldest RabbitMQ that can convert. Before it, a client cannot redeclare a quorum queue as the classic queue
-# that it was.
-OLDEST = "3.13.0"
+OLDEST = CONVERSIONS.since  # the oldest RabbitMQ that can convert
 REJECT = "reject-publish"
 REJECT_DLX = "reject-publish-dlx"
 # A quorum queue refuses these arguments. They are not compared when an existing one is declared again.

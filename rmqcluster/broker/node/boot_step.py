@@ -12,9 +12,8 @@ from rmqcluster.base.atomic import write_file
 from rmqcluster.broker.erlang import called, function
 from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.records import Boot
-from rmqcluster.cluster.core.versions import NEWEST, series
+from rmqcluster.cluster.core.versions import BOOT_STEP
 
-OLDEST_RABBITMQ = (3, 13)
 # Only what is in ERL_AFLAGS runs before RabbitMQ does. The broker's helper nodes inherit that variable, so the script
 # is named on the command line, which they do not get.
 _RUN_SCRIPT = "[file:script(Script)||{ok,[[Script]]}<-[init:get_argument(rmqcluster_boot_step)]]"
@@ -28,8 +27,7 @@ def write(directory: Path, boot: Boot, version: str | None) -> list[str]:
 
     There are none for an old or unknown version, or during an adoption, which changes no data. Raises OSError.
     """
-    own_series = series(version)
-    if own_series is None or not OLDEST_RABBITMQ <= own_series <= NEWEST or boot.adopting:
+    if not BOOT_STEP.works_on(version) or boot.adopting:
         return []
     script = directory / "boot_step.script"
     write_file(script, f"{_SCRIPT}.\n".encode())

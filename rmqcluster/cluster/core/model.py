@@ -133,6 +133,7 @@ class Announcement:
     stuck_queues: tuple[str, ...] = ()  # lease holder only: the labels of the first few stuck queues
     backups: BackupFacts | None = None  # lease holder only
     notifies: bool | None = None  # whether its notifications have a receiver; None if unknown
+    accepted_rabbitmq: str | None = None  # the series whose missing protections its settings accept
     logins: tuple[LoginCheck, ...] | None = None  # empty if the check is off; None if unknown
     links: LinkFindings | None = None  # None while it knows of nothing wrong with any link
     reaches: tuple[str, ...] | None = None  # as in its `LinkReport`; None if it measures no links

@@ -31,7 +31,7 @@ class GapKind(StrEnum):
 
 
 # These follow from how the cluster is set up. A point that has no others is as complete as a point can be.
-LASTING_GAPS = frozenset({GapKind.CLASSIC, GapKind.SERIES, GapKind.TASKS_OFF, GapKind.OTHER_TABLES, GapKind.SETUP})
+LASTING_GAPS = frozenset({GapKind.CLASSIC, GapKind.TASKS_OFF, GapKind.OTHER_TABLES, GapKind.SETUP})
 
 
 class ObstacleKind(StrEnum):

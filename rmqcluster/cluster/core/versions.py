@@ -1,5 +1,7 @@
 """Decides which RabbitMQ version may open which disk, run beside which peers, and be the target of an upgrade. Pure.
 
+It also has the one table of the versions on which each of rmqcluster's protections works.
+
 RabbitMQ does not always refuse by itself: one 4.3 node among 4.1 nodes migrates their metadata, after which they
 confirm messages and drop them. The tables here follow RabbitMQ's upgrade guide, and the feature flags that its source
 requires.
@@ -20,22 +22,7 @@ Series = tuple[int, int]
 Flags = frozenset[str]
 
 NEWEST: Series = (4, 4)  # the newest series that this release of rmqcluster knows
-# The features that depend on RabbitMQ's internals, each with the newest series on which it runs. The first five
-# are the janitor's.
-_RUNS_UP_TO: dict[str, Series] = {
-    "removing a lost member's temporary queues": NEWEST,
-    "disconnecting clients that would wait for ever": NEWEST,
-    "dropping the link to a frozen broker early": NEWEST,
-    "keeping leaders on a slow link": NEWEST,
-    "limiting the memory of a copy": NEWEST,
-    "finding the replicas of deleted queues": NEWEST,
-    "choosing classic for queues that cannot be quorum queues": NEWEST,
-    "checking an upgrade's requirements": NEWEST,
-    "recording purges and deletions of queues": NEWEST,
-    "backing up and restoring messages": NEWEST,
-    "moving messages inside the broker": NEWEST,
-    "converting queues": NEWEST,
-}
+NEWEST_NAME = ".".join(map(str, NEWEST))
 # A rolling upgrade goes to the next series, except from these, which can reach any of the listed ones.
 _SKIPS: dict[Series, tuple[Series, ...]] = {(3, 13): ((4, 0), (4, 1), (4, 2)), (4, 0): ((4, 1), (4, 2))}
 # The flags that must be enabled before a node of this series, or a later one, can start.
@@ -47,7 +34,8 @@ _REQUIRED_SINCE: dict[Series, str] = {
     "stream_update_config_command",
     (4, 3): "khepri_db message_containers_deaths_v2 quorum_queue_non_voters rabbitmq_4.0.0 rabbitmq_4.1.0 "
     "rabbitmq_4.2.0",
-    (4, 4): "rabbitmq_4.3.0",  # an assumption, which applies to every series after the newest
+    # 4.4 requires no further flag.
+    (4, 5): "rabbitmq_4.3.0 rabbitmq_4.4.0",  # an assumption, which applies to every series after the newest
 }
 # Flags that reveal a series, because it introduced them. From 4.0 on, each series has a flag with its number
 # instead.
@@ -67,6 +55,7 @@ _OPTIONAL_SINCE: dict[Series, str] = {
     (4, 1): "rabbitmq_4.1.0",
     (4, 2): "khepri_db rabbitmq_4.2.0",
     (4, 3): "rabbitmq_4.3.0",
+    (4, 4): "rabbitmq_4.4.0",
 }
 _PERMIT = "deprecated_features.permit.transient_nonexcl_queues = true"
 # Deprecated features, each with the series that denies it and the remedy. RabbitMQ detects the use of only these
@@ -81,12 +70,67 @@ _DENIED_SINCE: dict[str, tuple[Series, str]] = {
         f"make non-durable queues durable or exclusive, or first restart all members with {_PERMIT} in rabbitmq.conf",
     ),
 }
-# Deprecated features that are denied from that series on, and whose use RabbitMQ does not detect.
+# What is denied from that series on, although RabbitMQ does not detect its use beforehand.
 _UNDETECTABLE: dict[Series, str] = {
     (4, 3): "global QoS, x-queue-master-locator or AMQP 1.0 addresses of version 1",
+    (4, 4): "a binding key with more than two #, a passive declaration without any permission for its subject, or an "
+    "OAuth 2 provider whose discovery document has http:// endpoints or another issuer",
 }
 KHEPRI = "khepri_db"
-RECOMMENDED = "4.3.3"  # the first release with Ra 3.1.8 or later, which has Ra's fix 637 (`may_confirm_early`)
+
+
+@dataclass(frozen=True, slots=True)
+class Feature:
+    """Something that works only on some versions of RabbitMQ, with the protections that depend on it."""
+
+    since: str  # the oldest version on which it works
+    protections: tuple[str, ...]  # as the operator is told of them
+    ends_at_newest: bool = True  # It relies on what we know of each series, such as its internals.
+
+    def works_on(self, version: str | None) -> bool:
+        """Tell whether it is known to work on this version."""
+        if version is None or series(version) is None:
+            return False
+        return not is_older(version, self.since) and not (self.ends_at_newest and is_too_new(version))
+
+
+# Before Ra 3.1.8, a follower whose log a new leader overwrites is counted as having stored the new entries. So a
+# message can be confirmed before a majority has it. The sources of Ra 2.2.0, 2.13.5 and 2.17.3 all have that fault.
+SAFE_CONFIRMS = Feature(
+    "4.3.3", ("keeping confirmed messages if a second fault follows a change of leader",), ends_at_newest=False
+)
+# 4.2.3 is the first version that can delete a queue on the condition that it is still the same one.
+JANITOR = Feature(
+    "4.2.3",
+    (
+        "removing a lost member's temporary queues",
+        "disconnecting clients that would wait for ever",
+        "dropping the link to a frozen broker early",
+        "keeping leaders on a slow link",
+        "limiting the memory of a copy",
+    ),
+)
+BOOT_STEP = Feature(
+    "3.13.0", ("finding the replicas of deleted queues", "choosing classic for queues that cannot be quorum queues")
+)
+MESSAGE_BACKUPS = Feature("4.2.0", ("backing up and restoring messages",))
+WORKLOAD_WARNINGS = Feature("3.13.0", ("warning of applications' mistakes",), ends_at_newest=False)
+UPGRADE_CHECKS = Feature("3.10.0", ("checking an upgrade's requirements",))
+PURGE_RECORDS = Feature("3.10.0", ("recording purges and deletions of queues",))
+BROKER_MOVES = Feature("3.13.0", ("moving messages inside the broker",))
+# Before 3.13, a client cannot redeclare a quorum queue as the classic queue that it was.
+CONVERSIONS = Feature("3.13.0", ("converting queues",))
+_FEATURES = (
+    SAFE_CONFIRMS,
+    JANITOR,
+    BOOT_STEP,
+    MESSAGE_BACKUPS,
+    WORKLOAD_WARNINGS,
+    UPGRADE_CHECKS,
+    PURGE_RECORDS,
+    BROKER_MOVES,
+    CONVERSIONS,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,28 +152,20 @@ def has_khepri(flags: frozenset[str] | None) -> bool | None:
     return None if flags is None else KHEPRI in flags
 
 
+def series_name(version: str | None) -> str:
+    """Return the series of a version as text, such as "4.3", or "" if it is unknown or unreadable."""
+    numbers = series(version)
+    return _name(numbers) if numbers else ""
+
+
 def can_run_janitor(version: str | None) -> bool:
-    """Tell whether the janitor works on this version, whose internal records it has to know.
-
-    4.2.3 is the first version that can delete a queue on the condition that it is still the same one.
-    """
-    own_series = series(version)
-    return version is not None and own_series is not None and own_series <= NEWEST and not is_older(version, "4.2.3")
+    """Tell whether the janitor works on this version, whose internal records it has to know."""
+    return JANITOR.works_on(version)
 
 
-def can_detect_purges(version: str | None) -> bool:
-    """Tell whether the functions that purge and delete a queue are known in this version."""
-    own_series = series(version)
-    return own_series is not None and own_series <= NEWEST
-
-
-def may_confirm_early(version: str) -> bool:
-    """Tell whether this version's Raft library, Ra, can confirm a message before a majority has stored it.
-
-    The fault is that a follower whose log a new leader overwrites is counted as having stored the new entries. Ra 3.1.8
-    fixes it, and the sources of Ra 2.2.0, 2.13.5 and 2.17.3 all have it. An unreadable version gives False.
-    """
-    return is_older(version, RECOMMENDED)
+def is_too_new(version: str | None) -> bool:
+    """Tell whether the version is known to be of a series after `NEWEST`."""
+    return (series(version) or NEWEST) > NEWEST
 
 
 def is_older(version: str, than: str) -> bool:
@@ -143,7 +179,7 @@ def is_older(version: str, than: str) -> bool:
 
 def warning(version: str | None) -> str:
     """Return a warning if the series of `version` is newer than `NEWEST`, or "" otherwise."""
-    if (series(version) or NEWEST) <= NEWEST:
+    if not is_too_new(version):
         return ""
     return (
         f"RabbitMQ {version} is newer than {_name(NEWEST)}, the newest series that this rmqcluster knows: an upgrade "
@@ -151,24 +187,29 @@ def warning(version: str | None) -> str:
     )
 
 
+def lacking(version: str | None) -> tuple[str, ...] | None:
+    """Return the protections that `version` is too old or too new for, or None if it is unknown or unreadable."""
+    if series(version) is None:
+        return None
+    return tuple(name for feature in _FEATURES if not feature.works_on(version) for name in feature.protections)
+
+
 def turned_off(version: str | None) -> str:
-    """Return a sentence that names the features that are off because `version` is too new, or "" if none is."""
-    own_series = series(version)
-    names = [name for name, newest in _RUNS_UP_TO.items() if own_series is not None and own_series > newest]
-    if own_series is None or not names:
+    """Return a sentence that names the protections that `version` lacks, or "" if it is not known to lack any."""
+    protections = lacking(version)
+    if not protections:
         return ""
-    return f"RabbitMQ {_name(own_series)} is newer than this rmqcluster knows, so these are OFF: {', '.join(names)}"
+    cause = "newer than this rmqcluster knows" if is_too_new(version) else f"older than {SAFE_CONFIRMS.since}"
+    return f"RabbitMQ {version} is {cause}, so these protections are OFF: {', '.join(protections)}"
 
 
-def known_alternative(version: str | None) -> str:
-    """Return how a new cluster gets a series that rmqcluster knows, or "" if `version` is of one."""
-    if (series(version) or NEWEST) <= NEWEST:
-        return ""
-    known = _name(NEWEST)
-    return (
-        f"a cluster cannot go back to RabbitMQ {known} later. To begin with {known}, set RABBITMQ_SERIES={known} for a "
-        "stack, or install and hold its package on plain hosts: see docs/versions.md#install-a-known-series"
-    )
+def loses_protections(target: str | None, present: Iterable[str | None]) -> bool:
+    """Tell whether `target` is an upgrade that lacks a protection which all `present` versions are known to have."""
+    known = [version for version in present if version and series(version)]
+    if target is None or not known or any(is_older(target, version) for version in known):
+        return False
+    lacking_already = {name for version in known for name in lacking(version) or ()}
+    return not lacking_already.issuperset(lacking(target) or ())
 
 
 def undetectable(version: str | None) -> str:

@@ -85,6 +85,7 @@ def announcement(
         management=identity.management,
         http=identity.http,
         notifies=identity.notifies,
+        accepted_rabbitmq=o.policy.accepted_rabbitmq,
         state=decision.state,
         held=decision.held,
         wanted=o.wanted_stamp,

@@ -42,6 +42,7 @@ _OBSTACLES: dict[str, tuple[str, str]] = {
 }
 _OTHER_OBSTACLE = ("the backup service fails", _READ_LOG)
 _GAP_REMEDIES: dict[str, str] = {
+    GapKind.SERIES: "upgrade RabbitMQ or, if that is too new, update rmqcluster: see docs/versions.md",
     GapKind.TOO_LARGE: _MORE_ROOM,
     GapKind.UNREADABLE: Advice("see what is wrong with those queues: ", Command("queues")),
     GapKind.CONVERSION: Advice("wait for the conversion, or finish it if it was interrupted: ", CONVERT),

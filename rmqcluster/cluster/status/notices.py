@@ -10,7 +10,7 @@ from rmqcluster.base.commands import ADOPT, FINALIZE, Advice, Command
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.differences import VERSIONS_DIFFER, by_node, differences
 from rmqcluster.cluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
-from rmqcluster.cluster.core.versions import KHEPRI, turned_off
+from rmqcluster.cluster.core.versions import KHEPRI
 from rmqcluster.cluster.status.format import in_full, names, shown
 from rmqcluster.cluster.status.incidents.changes import FINISH_ROLLOUT
 from rmqcluster.cluster.status.picture import Note, Picture
@@ -41,10 +41,7 @@ def unfinished(picture: Picture) -> Iterator[Note]:
 
 
 def versions(picture: Picture) -> Iterator[Note]:
-    """Report mixed RabbitMQ versions, restarts that an upgrade needs, and feature flags that are still to be enabled.
-
-    Also warn if some of rmqcluster's features are off because a member's RabbitMQ is too new for them.
-    """
+    """Report mixed RabbitMQ versions, restarts that an upgrade needs, and feature flags that are yet to be enabled."""
     store = picture.sources.store
     reported = differences(store.announcements.values() if store else ())
     # If the members' differing settings are already explained by their versions, that note is enough.
@@ -52,9 +49,6 @@ def versions(picture: Picture) -> Iterator[Note]:
         advice = "" if picture.change else "finish the upgrade, so that all members run the same RabbitMQ"
         yield Note(shown(f"{VERSIONS_DIFFER} ({by_node(picture.versions)})"), do=advice, harmless=True)
     yield from _pending_restarts(picture)
-    for protections in sorted(set(map(turned_off, picture.versions.values())) - {""}):
-        advice = "update rmqcluster: see docs/versions.md"
-        yield Note(f"WARN {protections}", do=advice, harmless=True, essential=True, is_warning=True)
     if flags := picture.pending_flags:
         all_serve = picture.change is None and all(member.proven and member.takes_clients for member in picture.members)
         advice = _finalizing(flags, picture.plugin_data) if all_serve and not picture.is_adopting else ""

@@ -1,4 +1,4 @@
-"""The status check for risks: certificates that expire soon, and those of `backups.py`. They never change the verdict.
+"""The status check for risks to certificates, backups and version-dependent protections. They never change the verdict.
 
 A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
 next by itself, and what the operator should do. `summary.py` runs the checks.
@@ -7,10 +7,12 @@ next by itself, and what the operator should do. `summary.py` runs the checks.
 from collections.abc import Iterator
 
 from rmqcluster.base.amounts import quantity
+from rmqcluster.base.commands import UP, Advice
+from rmqcluster.cluster.core import versions
 from rmqcluster.cluster.core.risks import WARNING_DAYS, WEEK_DAYS, Risk, RiskKind
 from rmqcluster.cluster.status import backups
 from rmqcluster.cluster.status.expiry import affected
-from rmqcluster.cluster.status.format import short_name
+from rmqcluster.cluster.status.format import in_full, short_name
 from rmqcluster.cluster.status.picture import Note, Picture
 
 # For each kind of certificate, what it is called and how to renew it.
@@ -34,7 +36,7 @@ def judged(picture: Picture) -> dict[RiskKind, Risk | None]:
 
     A kind that cannot be judged now is left out.
     """
-    return dict((*_certificates(picture), *backups.risks(picture)))
+    return dict((*_certificates(picture), *backups.risks(picture), *_version(picture)))
 
 
 def _certificates(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
@@ -55,3 +57,28 @@ def _certificates(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
             yield kind, Risk(text, advice, 1 if days < WEEK_DAYS else WEEK_DAYS)
         elif all_announced and all(tls.is_expiring(kind) is False for tls in tls_states.values()):
             yield kind, None
+
+
+def _version(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
+    """Yield the risk of the least protected RabbitMQ whose series no member's settings accept, or None without one.
+
+    The versions count as fine only if those of all members are known. Nothing is judged while no member says what it
+    accepts, or during a planned change, which may be the cure.
+    """
+    announcements = [announced for member in picture.members if (announced := picture.said(member.node))]
+    if not announcements or picture.change is not None:
+        return
+    accepted = {announced.accepted_rabbitmq for announced in announcements}
+    lacking = {
+        version: protections
+        for version in sorted(picture.versions.values())
+        if (protections := versions.lacking(version)) and versions.series_name(version) not in accepted
+    }
+    if lacking:
+        version = max(lacking, key=lambda version: len(lacking[version]))
+        cure = "update rmqcluster" if versions.is_too_new(version) else f"upgrade to RabbitMQ {versions.NEWEST_NAME}"
+        acceptance = f"RMQCLUSTER_ACCEPTED_RABBITMQ={versions.series_name(version)}"
+        advice = Advice(f"{cure} (docs/versions.md). To do without these protections, set {acceptance}, and: ", UP)
+        yield RiskKind.VERSION, Risk(in_full(versions.turned_off(version)), advice, WEEK_DAYS)
+    elif picture.listed and all(versions.series(picture.versions.get(node)) for node in picture.listed):
+        yield RiskKind.VERSION, None

@@ -11,7 +11,7 @@ from rmqcluster.base.commands import PLAN_CONVERSION, Advice, ToolCommand
 from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.queues import plugin_data
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
-from rmqcluster.cluster.core.versions import turned_off
+from rmqcluster.cluster.core.versions import is_too_new
 from rmqcluster.cluster.status.format import in_full, shown
 from rmqcluster.cluster.status.picture import Note, Picture
 
@@ -56,8 +56,8 @@ def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
 def type_choice_notes(picture: Picture) -> Iterator[Note]:
     """Warn of members that make every durable queue a quorum queue, whatever its client expects."""
     lacking = picture.single_copies.without_type_choice if picture.single_copies else ()
-    # `notices.py` reports the members whose RabbitMQ is too new for it.
-    members = [member for member in lacking if not turned_off(picture.versions.get(member))]
+    # `risks.py` reports the members whose RabbitMQ is too new for it.
+    members = [member for member in lacking if not is_too_new(picture.versions.get(member))]
     if not members or picture.change is not None or picture.is_adopting:
         return
     reason = (

@@ -267,7 +267,7 @@ _ANNOUNCEMENT = record(
         flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before notifies",
         text: "trouble held_kind origin applications damage pending_version release unfinished_rollout",
         record(DiskHealth, {word: "state", text: "path error"}, {word: "shortage"}): "disk_health",
-        word: "seen_cluster_id",
+        word: "seen_cluster_id accepted_rabbitmq",
         number: "size inspected_seconds generation restart_seconds",
         each(counted): "generations",
         _remarks: "notes findings",

@@ -22,7 +22,7 @@ from rmqcluster.base.text import Say
 from rmqcluster.broker.definitions.translation import OLDEST as OLDEST_FOR_QUORUM
 from rmqcluster.broker.node.unclean_stop import UncleanMark, killed_in_words
 from rmqcluster.broker.version import Scripts, find_scripts
-from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import is_older, turned_off
 from rmqcluster.deploy.demo import (
     backups,
     layout,
@@ -36,11 +36,13 @@ from rmqcluster.deploy.demo import (
     state,
     tasks,
     tls,
+    version_naming,
     watch,
 )
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import DemoState, NodeState, ServiceState
 from rmqcluster.deploy.demo.tcp_ports import free_ports
+from rmqcluster.deploy.rollout import named_version
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, WrongArgument
 
 DEFAULT_SIZE = 3
@@ -101,11 +103,13 @@ def up(
     `choice` selects the RabbitMQ as in `rabbitmq.choose`, and None means the installed one. Without `quorum_vhosts`,
     quorum is the default type in all virtual hosts, unless that RabbitMQ is too old for it.
 
-    Raises NotRunning, naming what did not come up. Raises OperationRefused if `link` exists: to change an existing
-    demo, callers use a rollout (`change.py`).
+    Raises NotRunning, naming what did not come up. Raises OperationRefused for a RabbitMQ that lacks protections and
+    was not named, and if `link` exists: to change an existing demo, callers use a rollout (`change.py`).
     """
     owner = layout.find_owner()
     scripts = rabbitmq.choose(choice or rabbitmq.SYSTEM, say)
+    if refusal := named_version.refusal(scripts.version, version_naming.advice(scripts, choice, settings or {})):
+        raise OperationRefused(f"refused, nothing was changed: {refusal}")
     demo = create(link, size or DEFAULT_SIZE, owner, {}, scripts)
     if quorum_vhosts is None:
         is_too_old = scripts.version is not None and is_older(scripts.version, OLDEST_FOR_QUORUM)
@@ -116,7 +120,7 @@ def up(
     backups.store(demo, backup_settings or {})
     demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
-    for warning in rabbitmq.warnings(scripts.version, demo.size):
+    if warning := turned_off(scripts.version):
         say(f"warning: {warning}")
     demo = start_missing(demo, owner, say)
     watch.await_members(demo, [member.number for member in demo.nodes], say, READY_SECONDS)

@@ -6,6 +6,7 @@ and a *series* is its version without the patch number. A member's *setup* is wh
 own copies of the user's files.
 """
 
+import os
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -19,7 +20,7 @@ from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.conf import validation
-from rmqcluster.broker.version import Scripts
+from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.cluster.core import versions
 from rmqcluster.deploy.backups.service_setup import is_wanted
 from rmqcluster.deploy.demo import (
@@ -37,11 +38,13 @@ from rmqcluster.deploy.demo import (
     tasks,
     tls,
     upgrade,
+    version_naming,
     watch,
 )
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.platform import NUMBERS, SERVICES, TASKS, DemoPlatform, WantedDemo
 from rmqcluster.deploy.demo.state import MARKER, DemoState, NodeState, tls_environment
+from rmqcluster.deploy.rollout import named_version
 from rmqcluster.deploy.rollout.loop import request_restart
 from rmqcluster.deploy.rollout.model import SIZES, Consent, Intent, RolloutPlan, Step, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
@@ -79,7 +82,19 @@ def first_plan(request: DemoRequest) -> RolloutPlan:
     groups += [(backups.NAME,)] if is_wanted(first_backup_settings(request)) else []
     steps = tuple(Step(StepKind.DEPLOY, names, f"deploy {', '.join(names)}") for names in groups)
     with_tls = "" if request.tls in (None, TlsMode.OFF) else f" and TLS {request.tls}"
-    return RolloutPlan((f"a new demo of {size} nodes, with --rabbitmq {choice}{with_tls}",), steps)
+    plan = RolloutPlan((f"a new demo of {size} nodes, with --rabbitmq {choice}{with_tls}",), steps)
+    return replace(plan, refusals=_installed_version_refusals(request)) if choice == rabbitmq.SYSTEM else plan
+
+
+def _installed_version_refusals(request: DemoRequest) -> tuple[str, ...]:
+    """Return why a new demo may not run the installed RabbitMQ unasked."""
+    try:
+        scripts = find_scripts(os.environ)
+    except ConfigurationError:  # `up` says how to get one
+        return ()
+    advice = version_naming.advice(scripts, request.rabbitmq, request.settings)
+    refusal = named_version.refusal(scripts.version, advice)
+    return (refusal,) if refusal else ()
 
 
 def first_backup_settings(request: DemoRequest) -> backups.Values:
@@ -111,6 +126,7 @@ def planned(
         settings={**passed_on.read(demo.settings_directory()), **request.settings},
         backup_settings=backups.wanted(backups.stored(demo), request.backup_settings or {}),
     )
+    wanted = replace(wanted, naming_advice=version_naming.advice(scripts, request.rabbitmq, wanted.settings))
     checks = checked(demo, wanted)
     if say and not checks.refusals:
         demo = made_whole(demo, wanted, layout.find_owner(), say)

@@ -35,6 +35,7 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.MQTT_QUORUM_SESSIONS,
     table.COPY_RESULTS,
     table.REPLICAS_MAX,
+    table.ACCEPTED_RABBITMQ,
 )
 # The values with which a new demo starts, unless the user gives others.
 OF_NEW_DEMO = {

@@ -94,6 +94,7 @@ class WantedDemo:
     quorum_vhosts: str = ""
     settings: passed_on.Values = field(default_factory=dict, repr=False)
     backup_settings: backups.Values = field(default_factory=dict, repr=False)
+    naming_advice: str = ""  # as in `Deployment`
 
 
 class DemoPlatform:
@@ -182,6 +183,7 @@ class DemoPlatform:
             credentials=self._credentials(seats),
             size=wanted.size if wanted else None,
             version=wanted.scripts.version if wanted else None,
+            naming_advice=wanted.naming_advice if wanted else "",
             companions=(*self._companions(wanted), *proxy_companions) if wanted else (),
             intent=Intent.from_text(self.demo.intent),
             permitted=permitted_features(conf, wanted.settings if wanted else None),

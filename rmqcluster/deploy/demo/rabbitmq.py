@@ -65,17 +65,6 @@ def _known_here() -> dict[versions.Series, Scripts]:
     }
 
 
-def warnings(version: str | None, size: int) -> list[str]:
-    """Return what a new demo of `size` members risks or lacks on this version."""
-    lines = [versions.turned_off(version), versions.known_alternative(version)]
-    if size > 1 and version and versions.may_confirm_early(version):
-        lines.append(
-            f"RabbitMQ {version} can lose a confirmed message if a second fault follows a change of leader. "
-            f"{versions.RECOMMENDED} fixes that: see docs/versions.md#which-rabbitmq-to-run"
-        )
-    return list(filter(None, lines))
-
-
 def nearest_choice() -> str:
     """Return the choice that downloads a RabbitMQ only if none is installed."""
     return AUTO if _can_download() and not _installed() else SYSTEM

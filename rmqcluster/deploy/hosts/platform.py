@@ -23,7 +23,7 @@ from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel, place_name
 from rmqcluster.deploy.hosts.member_moves import SshMoves
 from rmqcluster.deploy.hosts.ssh import SshHost
 from rmqcluster.deploy.hosts.wanted import WantedHosts
-from rmqcluster.deploy.rollout import renewal
+from rmqcluster.deploy.rollout import named_version, renewal
 from rmqcluster.deploy.rollout.applications import provision_input
 from rmqcluster.deploy.rollout.files import REDIS_STARTS_EMPTY, permitted_features, plugin_change
 from rmqcluster.deploy.rollout.model import COOKIE, SILENCE_SECONDS, Companion, Deployment, Intent, Seat
@@ -95,10 +95,13 @@ class HostsPlatform:
         if (wanted := self._wanted) is None:
             return deployment
         needs_cookie = any(COOKIE in seat.secrets for seat in seats) and not self._has_switched_cookie
+        version = fleet.facts[fleet.wanted[0]].installed_version
         return replace(
             deployment,
             size=wanted.project.size,
-            version=fleet.facts[fleet.wanted[0]].installed_version,
+            version=version,
+            is_new=all(not seat.deployed and seat.version == "" for seat in seats),
+            naming_advice=named_version.env_advice(version, wanted.project.variables),
             companions=(*self._companions(), *renewal.companions(self._renewals())),
             permitted=permitted_features(wanted.files.get(layout.CONF, b""), wanted.settings),
             credentials=(CREDENTIALS[COOKIE],) if needs_cookie else (),

@@ -20,6 +20,7 @@ from rmqcluster.deploy.hosts.facts import digest, identity_in
 from rmqcluster.deploy.pki import provided
 from rmqcluster.deploy.pki.provided import ProvidedFiles
 from rmqcluster.deploy.rollout.model import SIZES
+from rmqcluster.deploy.rollout.named_version import SERIES
 from rmqcluster.deploy.rollout.rotation import group_of
 from rmqcluster.deploy.rollout.tls import parse_stage
 from rmqcluster.errors import ConfigurationError
@@ -31,7 +32,7 @@ TLS_NAMES = "TLS_NAMES"
 FILE_BYTES_MAX = 64 * files.MIB
 _OF_BACKUPS = tuple(name for setting in table.BACKUP_SETTINGS for name in setting.names)
 # Members do not get these.
-_FOR_UP = (HOSTS_VARIABLE, CLUSTER_ID, REDIS_ON, TLS, TLS_NAMES, *provided.VARIABLES, *_OF_BACKUPS)
+_FOR_UP = (HOSTS_VARIABLE, CLUSTER_ID, REDIS_ON, TLS, TLS_NAMES, SERIES, *provided.VARIABLES, *_OF_BACKUPS)
 _DESTINATION = re.compile(r"(?:\w[\w.-]{0,63}@)?\w[\w.:-]{0,252}", re.ASCII)
 _MEMBER = re.compile(r"\w[\w.-]{0,252}", re.ASCII)
 _NOT_ON_HOSTS = {

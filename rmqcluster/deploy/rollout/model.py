@@ -182,6 +182,9 @@ class Deployment:
     proxy: Mapping[str, str] = field(default_factory=dict)
     has_expired_certificate: bool = False  # a member or Redis has a certificate that has expired, or whose CA has
     has_applications: bool = False  # `Platform.define` can also hand over the wanted accounts of the applications
+    # No member is deployed, and none has data. It is None if that is unknown.
+    is_new: bool | None = None
+    naming_advice: str = ""  # how the operator can name the series of `version`; "" if that has been done
 
     def seat(self, name: str) -> Seat:
         """Return the seat of this name, which has to exist."""

@@ -18,7 +18,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 
 from rmqcluster.base.commands import UP
-from rmqcluster.cluster.core import versions
 from rmqcluster.cluster.core.logins import keeps_clients_out
 from rmqcluster.deploy.rollout import definitions, rotation, upgrade
 from rmqcluster.deploy.rollout.model import (
@@ -51,23 +50,16 @@ def plan(o: Observed) -> RolloutPlan:
         effects=(*_effects(remaining_steps, o.survey.single_copies), *definitions.effects(definitions_plan)),
         afterwards=(*upgrade.afterwards(o), *definitions.advice(definitions_plan)),
         refusals=(
-            *upgrade.refusals(o),
+            *(upgrade.refusals(o) or upgrade.protection_refusals(o)),
             *rotation.refusals(o),
             *expiry_refusals(o.deployment),
             *definitions_plan.refusals,
         ),
-        warnings=(*upgrade.warnings(o), *_first_start_warnings(o), *definitions_plan.warnings, *doubts),
+        warnings=(*upgrade.warnings(o), *definitions_plan.warnings, *doubts),
         definitions=o.definitions,
         follows_unfinished=o.survey.has_unfinished_rollout is True,
         not_compared=not_compared,
     )
-
-
-def _first_start_warnings(o: Observed) -> tuple[str, ...]:
-    """Return how to begin with a series that rmqcluster knows, while no member has been deployed or has data."""
-    is_new = not any(seat.deployed or seat.version for seat in o.deployment.seats)
-    advice = versions.known_alternative(o.deployment.version)
-    return (advice,) if is_new and advice else ()
 
 
 def steps(o: Observed) -> tuple[Step, ...]:

@@ -12,6 +12,7 @@ from rmqcluster.cluster.core import versions
 from rmqcluster.cluster.core.queues.plugin_data import DRAIN, MANUAL
 from rmqcluster.cluster.core.versions import KHEPRI
 from rmqcluster.cluster.status.format import duration
+from rmqcluster.deploy.rollout import named_version
 from rmqcluster.deploy.rollout.model import Consent, Observed, Seat
 
 STORE_CHOICE = (4, 2)  # the series whose `finalize` migrates to Khepri
@@ -85,6 +86,19 @@ def refusals(o: Observed) -> tuple[str, ...]:
     )
 
 
+def protection_refusals(o: Observed) -> tuple[str, ...]:
+    """Refuse a version that the operator has not named, if a new cluster would lack protections or an upgrade lose any.
+
+    A cluster that merely starts again is not refused, nor an upgrade that a member has made already.
+    """
+    deployment = o.deployment
+    present = [*running(o).values(), *(seat.version for seat in deployment.seats)]
+    if not (deployment.is_new or versions.loses_protections(deployment.version, present)):
+        return ()
+    refusal = named_version.refusal(deployment.version, deployment.naming_advice)
+    return (refusal,) if refusal else ()
+
+
 def _would_lose_data(o: Observed) -> bool:
     """Tell whether the move to Khepri is still to come, and is known to delete a plugin's data."""
     return KHEPRI not in (o.features.enabled or ()) and o.features.has_unmigrated_data is True
@@ -143,7 +157,7 @@ def _is_in_step(version: str, target: str) -> bool:
 def warnings(o: Observed) -> tuple[str, ...]:
     """Return the warnings about the wanted version: what could not be checked, and what will be turned off."""
     lines = [*_unconfirmed(o), versions.warning(o.deployment.version) if is_hop(o) else ""]
-    if is_hop(o) or not running(o):
+    if (is_hop(o) or not running(o)) and not protection_refusals(o):
         lines.append(versions.turned_off(o.deployment.version))
     if begins(o) and o.features.deprecated is None:
         lines.append("the running RabbitMQ does not tell which deprecated features are in use; read the release notes")

@@ -25,6 +25,7 @@ from rmqcluster.base.commands import BUILD
 from rmqcluster.base.process import programs
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable, quoted
+from rmqcluster.deploy.rollout.named_version import BASE
 from rmqcluster.deploy.swarm.deploy import app_definitions
 from rmqcluster.deploy.swarm.engine.client import Engine, docker_errors
 from rmqcluster.deploy.swarm.facts import Missing
@@ -220,8 +221,8 @@ def _way_to_glibc(variables: Mapping[str, str]) -> str:
     if variables.get(IMAGE):
         return f"Build the image of {IMAGE} on the Ubuntu variant, or remove that setting"
     setting = "set RABBITMQ_VARIANT=ubuntu"
-    if variables.get(images.BASE):
-        setting = f"remove {images.BASE} and {setting}"
+    if variables.get(BASE):
+        setting = f"remove {BASE} and {setting}"
     return (
         f"Ubuntu takes the usual wheels: {setting} in .env, type  {BUILD}  and repeat this command. The members "
         "change too; if they have data, that takes an outage, and `up` prints the steps"

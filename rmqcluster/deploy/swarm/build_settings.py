@@ -9,7 +9,8 @@ import shlex
 import sys
 from pathlib import Path
 
-from rmqcluster.deploy.swarm.images.names import BASE, SERIES, VARIANT, variant
+from rmqcluster.deploy.rollout.named_version import BASE, SERIES
+from rmqcluster.deploy.swarm.images.names import VARIANT, variant
 from rmqcluster.deploy.swarm.project.wanted import Project, variables_here
 from rmqcluster.deploy.swarm.project.worker_wiring import APP
 from rmqcluster.errors import ConfigurationError, RmqclusterError
@@ -29,7 +30,7 @@ def settings(project: Project) -> dict[str, str]:
     values = {name: project.variables.get(name, "").strip() for name in NAMES}
     if values[SERIES] and not re.fullmatch(r"[0-9]{1,2}\.[0-9]{1,2}", values[SERIES]):
         raise ConfigurationError(
-            f"{SERIES}: {values[SERIES][:40]!r} is not a series; give one like 4.3, or name an exact image in {BASE}"
+            f"{SERIES}: {values[SERIES][:40]!r} is not a series; give one like 4.4, or name an exact image in {BASE}"
         )
     variant(values)  # raises if the variant is unknown
     parts = {"broker": True, "redis": project.has_redis, "postgres": project.has_postgres, "proxy": project.has_proxy}

@@ -14,8 +14,6 @@ from typing import Any, NamedTuple, Self
 
 from rmqcluster.operate.backup.contents import QueueName
 
-# The series of RabbitMQ that can read and write batches. Our code reads the state of quorum queues, which changes.
-MESSAGE_SERIES = ((4, 2), (4, 3), (4, 4))
 READABLE_TYPES = ("quorum", "stream")  # A classic queue shows its messages only by delivering them.
 HEAD = struct.Struct(">IIII")
 POSITION = struct.Struct(">Q")  # On its way to a restore, a batch follows its number in the backup.

@@ -13,9 +13,8 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.erlang import called
 from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.node.relay import SILENCE_SECONDS, Packet, Relay
-from rmqcluster.cluster.core.versions import series
+from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS, NEWEST_NAME, series_name
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
-from rmqcluster.operate.backup.batches import MESSAGE_SERIES
 from rmqcluster.operate.broker_choice import first_known, members_cookie, own_first
 from rmqcluster.operate.session import Session
 
@@ -39,8 +38,8 @@ def _no_part(_facts: Answer, _data: memoryview) -> None:
 
 def require_series(version: str) -> None:
     """Raise OperationRefused unless messages can be saved and restored on this version of RabbitMQ."""
-    if series(version) not in MESSAGE_SERIES:
-        known = " and ".join(f"{major}.{minor}" for major, minor in MESSAGE_SERIES)
+    if not MESSAGE_BACKUPS.works_on(version):
+        known = f"{series_name(MESSAGE_BACKUPS.since)} to {NEWEST_NAME}"
         raise OperationRefused(
             f"refused, nothing was changed: this rmqcluster saves and restores messages only on RabbitMQ {known}, "
             f"whose internals it knows, and this is {printable(version, 40)}"

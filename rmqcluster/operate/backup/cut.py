@@ -22,9 +22,9 @@ from typing import Any, NamedTuple
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
-from rmqcluster.cluster.core.versions import series
+from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.operate.backup.batches import MESSAGE_SERIES, READABLE_TYPES, Omission, SavedQueue
+from rmqcluster.operate.backup.batches import READABLE_TYPES, Omission, SavedQueue
 from rmqcluster.operate.backup.connection import Answer, Brokers
 from rmqcluster.operate.backup.contents import QueueName
 from rmqcluster.operate.backup.held import HeldQueue
@@ -138,7 +138,7 @@ class _Round:
         queues, members, is_current = self._first_catalog()
         unreached = self._brokers.reach(members)
         versions = self._brokers.versions
-        unknown = {node: version for node, version in versions.items() if series(version) not in MESSAGE_SERIES}
+        unknown = {node: version for node, version in versions.items() if not MESSAGE_BACKUPS.works_on(version)}
         known = [node for node in versions if node not in unknown]
         self.is_unknown_series = not known
         reasons = [*(_unknown_series(*member) for member in unknown.items()), *unreached.values()]

@@ -7,10 +7,9 @@ few seconds each.
 from collections.abc import Callable
 
 from rmqcluster.base.text import printable
-from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.node import mover
 from rmqcluster.broker.node.mover import MoveSlice
-from rmqcluster.cluster.core.versions import NEWEST, is_older, series
+from rmqcluster.cluster.core.versions import BROKER_MOVES
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.session import Session
@@ -30,9 +29,8 @@ def connect(session: Session, version: str, node: str, vhost: str, source: str, 
 
     Raises CannotMoveInside if this RabbitMQ `version` is not supported, the cookie is missing, or the trial fails.
     """
-    release_series = series(version)
     # The Erlang code calls RabbitMQ's internal functions, so it runs only on versions that it is known to fit.
-    if release_series is None or release_series > NEWEST or is_older(version, OLDEST):
+    if not BROKER_MOVES.works_on(version):
         raise CannotMoveInside(f"rmqcluster cannot do that on RabbitMQ {printable(version)}")
 
     def next_slice(limit: int | None) -> MoveSlice:

@@ -22,7 +22,7 @@ from rmqcluster.cluster.core.hosts import cluster_kind_of
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.records import Event, Snapshot
 from rmqcluster.cluster.core.remarks import Code
-from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.cluster.core.versions import WORKLOAD_WARNINGS, is_older
 from rmqcluster.cluster.core.workload.report import WorkloadReport
 from rmqcluster.cluster.core.workload.sample import Sample
 from rmqcluster.cluster.workload.judge import Author, Moment, judge, unobserved
@@ -31,7 +31,6 @@ from rmqcluster.cluster.workload.settling import Settling, receiving
 from rmqcluster.errors import CommandFailed, StoreUnavailable
 from rmqcluster.supervisor.agent.journal import Journal
 
-OLDEST_RABBITMQ = "3.13.0"
 SAMPLE_SECONDS = 15.0
 COPY_SECONDS = 5.0  # how often each member compares its copy with the report in Redis
 # A new lease holder waits this long before its first sample. Another member may have a newer report to write
@@ -224,6 +223,6 @@ def _why_no_sample(observation: Observation) -> str:
         (announcement.version for announcement in observation.store.announcements.values()) if observation.store else ()
     )
     for version in filter(None, (observation.broker.version, *announced_versions)):
-        if is_older(version, OLDEST_RABBITMQ):
+        if is_older(version, WORKLOAD_WARNINGS.since):
             return f"warnings need RabbitMQ 3.13 or newer, and a member runs {printable(version, 40)}"
     return "" if observation.view is not None else f"the broker of {observation.me} does not answer"

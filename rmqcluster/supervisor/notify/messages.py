@@ -34,6 +34,7 @@ _RISK_TITLES = {
     RiskKind.POINTS: "restore points have stopped",
     RiskKind.POINT_GAPS: "restore points are incomplete",
     RiskKind.POINT_ROOM: "restore points lack room",
+    RiskKind.VERSION: "protections are off",
 }
 # Matches each character that a chat would act on: the start of a tag, a code fence, an entity or a mention, and the
 # colon of a URL.

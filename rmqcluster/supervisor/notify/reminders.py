@@ -1,7 +1,7 @@
 """Decides when a risk is worth a notification, a reminder or an all-clear. The code is pure.
 
-A *risk* is an expiring certificate or an overdue backup. It can outlast both the history and any supervisor process, so
-each member saves on its disk what the receiver was last told, with the time in Unix seconds.
+A *risk*, such as an expiring certificate or an overdue backup, can outlast both the history and any supervisor process.
+So each member saves on its disk what the receiver was last told, with the time in Unix seconds.
 """
 
 import json

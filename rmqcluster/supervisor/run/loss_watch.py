@@ -19,7 +19,7 @@ from rmqcluster.cluster.core.queues.purges import LARGE_MESSAGES, QueueLoss
 from rmqcluster.cluster.core.records import Event, Snapshot
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.sightings import HAS_POINTS, LOSS_CODES, number_in
-from rmqcluster.cluster.core.versions import can_detect_purges
+from rmqcluster.cluster.core.versions import PURGE_RECORDS
 from rmqcluster.cluster.status.incidents.losses import in_words
 from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
@@ -79,7 +79,7 @@ class LossWatch:
         o = snapshot.observation
         now = self._clock.monotonic()
         is_member = o.broker.phase is BrokerPhase.READY and o.disk.kind is DiskKind.DATA and not o.disk.adopting
-        if is_member and can_detect_purges(o.broker.version):
+        if is_member and PURGE_RECORDS.works_on(o.broker.version):
             self._read(o, now)
         self._reports = [report for report in self._reports if now - report.at < WINDOW_SECONDS]
         for batch in _batches(list(self._own)):

@@ -8,7 +8,7 @@ from tests.support.builders.rule_builder import B, C, member
 
 SUPPORTED = {
     *(("3.10", "3.11"), ("3.11", "3.12"), ("3.12", "3.13"), ("3.13", "4.0"), ("3.13", "4.1"), ("3.13", "4.2")),
-    *(("4.0", "4.1"), ("4.0", "4.2"), ("4.1", "4.2"), ("4.2", "4.3")),
+    *(("4.0", "4.1"), ("4.0", "4.2"), ("4.1", "4.2"), ("4.2", "4.3"), ("4.3", "4.4")),
     *((one, one) for one in FLAGS),
 }
 
@@ -20,10 +20,10 @@ def test_a_disk_opens_only_under_its_own_series_or_a_supported_upgrade():
 
 
 def test_a_disk_without_a_recorded_version_is_judged_by_its_flags():
-    """3.13 requires no more than the flags of 3.11, so it may already have run on such a disk."""
+    """3.13 requires no more than the flags of 3.11, and 4.4 than those of 4.2, so each may have run on such a disk."""
     allowed = {(a, b) for a in FLAGS for b in FLAGS if not v.disk_refusal(f"{b}.1", None, FLAGS[a])}
 
-    assert allowed == SUPPORTED | {("3.11", "3.13")}
+    assert allowed == SUPPORTED | {("3.11", "3.13"), ("4.2", "4.4")}
 
 
 def test_a_blank_node_joins_only_its_own_series_or_as_a_supported_upgrade():
@@ -42,7 +42,8 @@ def test_a_blank_node_joins_only_its_own_series_or_as_a_supported_upgrade():
         ("4.1.3", "4.1.3", FLAGS["4.2"], "no downgrade", "RabbitMQ 4.2"),
         ("4.2.5", "3.13.7", FLAGS["3.13"] | {"khepri_db"}, "Khepri of 3.13", "a new cluster"),
         ("4.5.0", None, FLAGS["4.3"], "skips a series", "4.3 -> 4.4 -> 4.5"),
-        ("4.4.0", "4.3.6", FLAGS["4.2"], "rabbitmq_4.3.0", "RabbitMQ 4.3"),
+        ("4.5.0", "4.4.2", FLAGS["4.3"], "rabbitmq_4.4.0", "RabbitMQ 4.4"),
+        ("4.4.2", "4.2.5", FLAGS["4.2"], "skips a series", "4.2 -> 4.3 -> 4.4"),
         ("4.3.6", "4.1.3", None, "skips a series", "4.1 -> 4.2 -> 4.3"),
     ],
 )
@@ -57,6 +58,7 @@ def test_a_refusal_names_the_cause_and_the_supported_path(version, last, flags, 
     ("version", "last", "flags"),
     [
         ("4.2.5", "4.1.3", FLAGS["3.13"]),  # upgraded twice, and no flag was enabled
+        ("4.4.2", "4.3.6", FLAGS["4.2"]),
         ("4.2.5", None, FLAGS["3.13"]),
         (None, "4.2.5", FLAGS["4.2"]),
         ("4.2.5", None, None),
@@ -66,12 +68,43 @@ def test_optional_flags_and_unknown_versions_hold_no_disk(version, last, flags):
     assert v.disk_refusal(version, last, flags) is None
 
 
-@pytest.mark.parametrize("version", ["4.4.0", "5.0.0-rc.1"])
+@pytest.mark.parametrize("version", ["4.5.0", "5.0.0-rc.1"])
 def test_one_step_beyond_the_tables_is_allowed_with_a_warning(version):
-    assert v.disk_refusal(version, "4.3.6", FLAGS["4.3"]) is None
-    assert v.disk_refusal(version, "4.2.5", FLAGS["4.2"])
+    assert v.disk_refusal(version, "4.4.2", FLAGS["4.4"]) is None
+    assert v.disk_refusal(version, "4.3.6", FLAGS["4.3"])
     assert version in v.warning(version)
-    assert v.warning("4.3.99") == v.warning(None) == ""
+    assert v.warning("4.4.99") == v.warning(None) == ""
+
+
+def test_an_upgrade_to_4_4_leaves_its_flag_to_enable():
+    assert v.pending_flags("4.4.2", FLAGS["4.3"]) == {"rabbitmq_4.4.0"}
+
+
+OLD = (v.SAFE_CONFIRMS, v.JANITOR, v.MESSAGE_BACKUPS)
+OLDEST = (*OLD, v.BOOT_STEP, v.WORKLOAD_WARNINGS, v.BROKER_MOVES, v.CONVERSIONS)
+TOO_NEW = (v.JANITOR, v.BOOT_STEP, v.MESSAGE_BACKUPS, v.UPGRADE_CHECKS, v.PURGE_RECORDS, v.BROKER_MOVES, v.CONVERSIONS)
+
+
+@pytest.mark.parametrize(
+    ("version", "features"),
+    [
+        *((version, ()) for version in ("4.3.3", "4.3.10", "4.4.0", "4.4.99", "4.3")),
+        *((version, OLD[:1]) for version in ("4.2.3", "4.2.9", "4.3.2")),
+        ("4.2.2", OLD[:2]),
+        *((version, OLD) for version in ("3.13.0", "4.0.5", "4.1.8")),
+        *((version, OLDEST) for version in ("3.10.8", "3.12.14")),
+        *((version, TOO_NEW) for version in ("4.5.0", "5.0.0-rc.1")),
+    ],
+)
+def test_what_each_version_lacks(version, features):
+    assert set(v.lacking(version)) == {name for feature in features for name in feature.protections}
+    assert bool(v.turned_off(version)) == bool(features)
+
+
+@pytest.mark.parametrize("version", [None, "", "tanzu+nightly"])
+def test_what_an_unreadable_version_lacks_is_unknown(version):
+    assert v.lacking(version) is None
+    assert not v.JANITOR.works_on(version)
 
 
 @pytest.mark.parametrize("joins", [False, True])

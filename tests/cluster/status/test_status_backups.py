@@ -115,6 +115,16 @@ def test_a_gap_that_lasts_is_a_warning():
     }
 
 
+def test_points_without_messages_are_a_warning_even_on_an_accepted_series():
+    gap = Gap(GapKind.SERIES, "they cannot be read on RabbitMQ 3.10.8")
+    reading = report(record(gaps=(gap,), complete_at=None, messages_at=None))
+
+    assert open_risks(reading) == {
+        RiskKind.POINT_GAPS: f"restore points have lacked all messages ({gap.detail}) for 9d00h"
+    }
+    assert reading.risks[RiskKind.POINT_GAPS].do.startswith("upgrade RabbitMQ")
+
+
 def test_local_points_do_not_hide_that_backups_have_ended():
     reading = report(record(is_local=True, is_cramped=True), at=NOW - 2 * DAY, failure="the disk is full")
     assert open_risks(reading).keys() == {RiskKind.BACKUP, RiskKind.BACKUP_FAILURE, RiskKind.POINT_ROOM}

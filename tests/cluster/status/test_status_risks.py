@@ -1,12 +1,10 @@
-"""When certificates, backups and RabbitMQ's version are worth a warning, and when that is unknown."""
+"""When certificates and backups are worth a warning, and when that is unknown."""
 
 import json
 from dataclasses import asdict, replace
 
 import pytest
 
-from rmqcluster.base.config.settings import Secret, Settings
-from rmqcluster.cluster.core.model import Policy
 from rmqcluster.cluster.core.risks import BackupFacts, RiskKind, TlsState, is_near_end
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.store import fields
@@ -56,9 +54,10 @@ def test_reminders_are_daily_in_the_last_week(days, reminder_days):
 
 def test_an_absent_member_or_an_unreadable_file_is_no_renewal():
     view = announcing(tls=TlsState("only", 700, 3000, None, ()))
-    assert status(view).risks == dict.fromkeys((RiskKind.CERTIFICATE, RiskKind.CA, PUBLIC))
+    assert status(view).risks == dict.fromkeys((RiskKind.CERTIFICATE, RiskKind.CA, PUBLIC, RiskKind.VERSION))
     del view.announcements[C]
-    assert status(view).risks == status(announcing(tls=TlsState("only"))).risks == {}
+    assert status(view).risks == {}
+    assert status(announcing(tls=TlsState("only"))).risks == {RiskKind.VERSION: None}
 
 
 @pytest.mark.parametrize(
@@ -70,21 +69,3 @@ def test_an_overdue_backup_is_a_warning_that_degrades_nothing(age_hours, overdue
     risk = report.risks[RiskKind.BACKUP]
     assert (report.verdict, risk and risk.reminder_days) == (Verdict.HEALTHY, reminder_days)
     assert [finding.level for finding in doctor_checks.cluster(report)] == ["warn"] * bool(reminder_days) + ["ok"]
-
-
-@pytest.mark.parametrize(
-    ("version", "size", "is_named"),
-    [
-        ("3.10.8", 3, True),
-        ("4.2.9", 3, True),
-        ("4.3.2", 3, True),
-        ("4.3.3", 3, False),
-        ("4.3.10", 3, False),
-        ("4.2.9", 1, False),
-        ("odd", 3, False),
-    ],
-)
-def test_doctor_names_a_rabbitmq_that_may_confirm_early(monkeypatch, version, size, is_named):
-    monkeypatch.setattr(doctor_checks, "_resolve", lambda _: "127.0.0.1")
-    findings = doctor_checks.peers(announcing(version=version), Settings(C, Secret("c"), policy=Policy(size)))
-    assert any(finding.level == "warn" and version in finding.found for finding in findings) is is_named

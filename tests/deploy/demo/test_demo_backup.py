@@ -10,6 +10,7 @@ from rmqcluster.deploy.demo import acts, layout, tasks
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.tasks.client import Tasks
 from rmqcluster.tasks.definition import Definition
+from tests.support.accepted_version import accepting
 from tests.support.backed_up_shop import PASSWORD, POLICY, SHOP, THERE, USER, furnish, of_the_shop
 from tests.support.clusters.demo_checks import accepts_login
 from tests.support.clusters.typed_demo import typed_demo
@@ -45,7 +46,7 @@ def test_a_new_demo_gets_accounts_queues_and_tasks_of_the_old_one():
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
         demo.run("--demo", "clean", "--name", "demo")
-        acts.up(demo.directory, 3, print)
+        acts.up(demo.directory, 3, print, settings=accepting())
         demo.run("--demo", "up", "--tasks")
         program(demo, "echo again")
         identity, saved = api("GET", "global-parameters/rmqcluster"), file.read_bytes()

@@ -13,8 +13,8 @@ import pytest
 from rmqcluster.broker import version
 from rmqcluster.broker.version import DIRECTORY_VARIABLE, find_scripts
 from rmqcluster.cluster.core import versions
-from rmqcluster.deploy.demo import acts, apt, conda, downloads, layout, node, rabbitmq, state
-from rmqcluster.errors import ConfigurationError, NotRunning, WrongArgument
+from rmqcluster.deploy.demo import acts, apt, change, conda, downloads, layout, node, rabbitmq, state
+from rmqcluster.errors import ConfigurationError, NotRunning, OperationRefused, WrongArgument
 
 ME = layout.Owner(None, os.geteuid(), os.getegid())
 MICROMAMBA = """
@@ -208,15 +208,42 @@ def test_a_new_demo_takes_the_newest_series_and_an_existing_one_keeps_its_own(ro
     assert rabbitmq.wanted(state.load(root / "demo"), "newest", print).version == "4.3.6"
 
 
-@pytest.mark.parametrize(("number", "size", "is_said"), [("4.3.2", 3, True), ("4.3.3", 3, False), ("4.3.2", 1, False)])
-def test_a_new_demo_says_if_its_version_can_lose_a_confirmed_message(root, monkeypatch, number, size, is_said):
-    like_conda(root / "channel/4.3", number)
+def said_before_starting(root, monkeypatch, **options):
     monkeypatch.setattr(acts, "start_missing", Mock(side_effect=NotRunning("nothing is started here")))
     said = []
     with pytest.raises(NotRunning, match="nothing is started"):
-        acts.up(root / "demo", size, said.append, choice="auto")
+        acts.up(root / "demo", 1, said.append, **options)
+    return "\n".join(said)
 
-    assert any(line.startswith(f"warning: RabbitMQ {number} can lose a confirmed message") for line in said) is is_said
+
+@pytest.mark.parametrize(("choice", "series"), [(None, "3.10"), ("system", "3.10"), ("auto", "4.2"), ("newest", "4.2")])
+def test_a_new_demo_refuses_an_unnamed_version_that_lacks_protections(root, choice, series):
+    with pytest.raises(OperationRefused, match=f"are OFF: .* --rabbitmq {series}, or the variable RABBITMQ={series}"):
+        acts.up(root / "demo", 1, print, choice=choice)
+
+    assert not (root / "demo").exists()
+
+
+@pytest.mark.parametrize(("choice", "is_refused"), [(None, True), ("3.10", False)])
+def test_the_plan_for_a_new_demo_has_that_refusal(choice, is_refused):
+    assert bool(change.first_plan(change.DemoRequest(rabbitmq=choice)).refusals) is is_refused
+
+
+@pytest.mark.parametrize("options", [{"choice": "3.10"}, {"settings": {"RMQCLUSTER_ACCEPTED_RABBITMQ": "3.10"}}])
+def test_a_new_demo_starts_a_named_version_with_a_warning(root, monkeypatch, options):
+    assert "warning: RabbitMQ 3.10.8 is older than" in said_before_starting(root, monkeypatch, **options)
+
+
+def test_the_variable_for_its_directory_names_a_version(root, monkeypatch):
+    monkeypatch.setenv(DIRECTORY_VARIABLE, str(root / "channel/4.1"))
+
+    assert "warning: RabbitMQ 4.1.3 is older than" in said_before_starting(root, monkeypatch, choice="auto")
+
+
+def test_a_new_demo_needs_no_name_for_a_version_that_lacks_nothing(root, monkeypatch):
+    like_conda(root / "channel/4.3", "4.3.3")
+
+    assert "warning" not in said_before_starting(root, monkeypatch, choice="auto")
 
 
 def test_without_conda_only_auto_falls_back_and_says_so(root):

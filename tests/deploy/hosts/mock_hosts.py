@@ -152,6 +152,7 @@ class MockSite(ExitStack):
         self.hosts = {name: MockHost(top / name) for name in (*THREE, "mq4", "mq5")}
         self.directory = top / "shop"
         write_files(self.directory, ",".join(THREE), overwrite=False, settings={})
+        self.set(RABBITMQ_SERIES="4.2")
 
     def set(self, **variables: str) -> None:
         environment.set_values(self.directory / ".env", variables)

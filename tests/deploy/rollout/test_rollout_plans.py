@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.broker.conf.failure_detector import POLL_INTERVAL
+from rmqcluster.cluster.core.versions import turned_off
 from rmqcluster.deploy.rollout import planner
 from rmqcluster.deploy.rollout.files import file_differences
 from rmqcluster.deploy.rollout.loop import NotReplicated, Rollout, Timer
@@ -115,6 +116,8 @@ def test_an_upgrade_in_words():
         "Any stream restarts when its leader is moved, which interrupts its clients on all members.",
         "A member that has run RabbitMQ 4.2.5 cannot go back.",
         "Afterwards: `rmqcluster finalize` enables the new feature flags and migrates to Khepri, which 4.3 requires.",
+        "",
+        f"warning: {turned_off('4.2.5')}",
     ]
     assert world.actions == []
 

@@ -67,15 +67,3 @@ def test_the_plan_for_a_newer_series_says_which_protections_are_off(version, war
 
     for plan in (world.plan(), all_down("4.3.6", version).plan()):
         assert any("OFF: removing a lost member's temporary queues" in warning for warning in plan.warnings) is warns
-
-
-@pytest.mark.parametrize(("version", "warns"), [("4.3.7", False), ("4.5.0", True)])
-def test_only_a_first_up_on_a_newer_series_says_how_to_get_a_known_one(version, warns):
-    world = World(Spec("4.3.6"))
-    world.edit(version=version)
-    assert "RABBITMQ_SERIES" not in " ".join(world.plan().warnings), "there is no downgrade"
-
-    world.members.clear()
-    warnings = " ".join(world.plan().warnings)
-
-    assert ("these are OFF" in warnings, "RABBITMQ_SERIES=4.3" in warnings) == (warns, warns)

@@ -214,7 +214,7 @@ def test_another_series_is_refused(broker, run, queues):
     run("backup", "b.zip", "--messages")
     broker.definitions["rabbitmq_version"] = "4.5.0"
     for words in (("backup", "b.zip", "--messages"), ("restore", "b.zip")):
-        assert "only on RabbitMQ 4.2 and 4.3" in run(*words)[1]
+        assert "only on RabbitMQ 4.2 to 4.4" in run(*words)[1]
     assert run("restore", "b.zip", "--only", "definitions")[0] == 0
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from rmqcluster.broker.erlang import as_json, json_answer
 from rmqcluster.broker.http import api_path
+from rmqcluster.cluster.core.versions import Feature
 from rmqcluster.operate.backup import cut, reading
 from rmqcluster.operate.backup.batches import Omission
 from tests.operate.transfer.transfer_rig import QUORUM, numbered
@@ -25,7 +26,7 @@ LONG = 4200  # more messages than a broker reads ahead
 @pytest.fixture
 def cuts(place):
     if not place.admin.get("/api/overview")["rabbitmq_version"].startswith(("4.2", "4.3")):
-        pytest.skip("messages are saved only on 4.2 and 4.3")
+        pytest.skip("messages are saved only on 4.2 to 4.4")
     with closing(Cuts(place.vhost)) as made:
         yield made
 
@@ -319,7 +320,7 @@ def test_a_stream_is_saved_with_offsets_and_times_and_follows_its_retention(plac
 
 def test_on_an_unknown_series_each_queue_is_a_gap(place, cuts, monkeypatch):
     place.queue("orders", QUORUM, numbered(3))
-    monkeypatch.setattr(cut, "MESSAGE_SERIES", ())
+    monkeypatch.setattr(cut, "MESSAGE_BACKUPS", Feature("99.0.0", ()))
     saved = cuts.take()["orders"].saved
     assert (saved.omission, saved.messages, saved.left_out) == (Omission.FAILED, 0, 3)
     assert "does not know the internals of RabbitMQ 4." in saved.problem

@@ -29,7 +29,7 @@ STREAM = {"x-queue-type": "stream"}
 @pytest.fixture(autouse=True)
 def known_series(place):
     if not place.admin.get("/api/overview")["rabbitmq_version"].startswith(("4.2", "4.3")):
-        pytest.skip("messages are saved only on 4.2 and 4.3")
+        pytest.skip("messages are saved only on 4.2 to 4.4")
 
 
 @pytest.fixture

@@ -91,7 +91,7 @@ class Shop(Place):
 def shop(cluster, tmp_path, monkeypatch, capsys):
     made = Shop(cluster, f"shop{next(NUMBERS)}", monkeypatch, capsys)
     if not made.admin.get("/api/overview")["rabbitmq_version"].startswith(("4.2", "4.3")):
-        pytest.skip("messages are saved only on 4.2 and 4.3")
+        pytest.skip("messages are saved only on 4.2 to 4.4")
     monkeypatch.chdir(tmp_path)
     yield made
     made.close()

@@ -14,5 +14,6 @@ _ADDED = {
     "4.1": "rabbitmq_4.1.0",
     "4.2": "khepri_db rabbitmq_4.2.0",
     "4.3": "rabbitmq_4.3.0 track_qq_members_uids",
+    "4.4": "rabbitmq_4.4.0",
 }
 FLAGS = dict(zip(_ADDED, accumulate((frozenset(new.split()) for new in _ADDED.values()), frozenset.union), strict=True))

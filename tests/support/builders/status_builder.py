@@ -7,6 +7,7 @@ from typing import Any
 from rmqcluster.cluster.core.logins import LoginCheck, LoginOutcome
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Lease, Policy, Record, StoreView, View
 from rmqcluster.cluster.core.operations import Operation, OperationKind
+from rmqcluster.cluster.core.versions import series_name
 from rmqcluster.cluster.status.model import Sources, Status
 from rmqcluster.cluster.status.summary import summarise
 from tests.support.builders.remark_builder import as_read
@@ -20,7 +21,7 @@ def view(*running: str, members: frozenset[str] = ALL, alarms: tuple[str, ...] =
 
 
 def said(node: str, seen: View | None = None, **changes: Any) -> Announcement:
-    """A healthy member's own words."""
+    """A healthy member's own words. Unless told otherwise, its settings accept what its RabbitMQ lacks."""
     known = Announcement(
         node=node,
         instance=f"i-{node}",
@@ -38,7 +39,8 @@ def said(node: str, seen: View | None = None, **changes: Any) -> Announcement:
         logins=(LoginCheck(LoginOutcome.ACCEPTED),),
         reaches=tuple(sorted((seen.members if seen else ALL) - {node})),
     )
-    return replace(known, **as_read(changes))
+    accepted = series_name(changes.get("version", known.version)) or None
+    return replace(known, **as_read({"accepted_rabbitmq": accepted, **changes}))
 
 
 def store(announcements: Mapping[str, Announcement] | None = None, **changes: Any) -> StoreView:

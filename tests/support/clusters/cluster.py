@@ -29,6 +29,7 @@ from rmqcluster.deploy.demo import acts, layout, node, proc, services, state, wa
 from rmqcluster.deploy.demo.passed_on import OF_NEW_DEMO
 from rmqcluster.deploy.demo.state import DemoState
 from rmqcluster.errors import ExitCode
+from tests.support.accepted_version import accepting
 from tests.support.common import PATIENCE_SECONDS, arguments_of, broker_of, rabbitmq_of, wait_until
 from tests.support.drivers.traffic import BETWEEN_SECONDS
 
@@ -48,6 +49,7 @@ class Cluster:
 
     def __init__(self, size: int = 3, settings: Mapping[str, str] | None = None, series: str | None = None) -> None:
         scripts = rabbitmq_of(series) if series else None
+        self._accepted = accepting(series)
         self._paths: dict[int, dict[str, str]] = {}
         self._top = Path(tempfile.mkdtemp(prefix="rmqcluster-test-"))
         self._top.chmod(0o755)
@@ -101,7 +103,7 @@ class Cluster:
         """Start supervisors and return at once."""
         for number in numbers or self.numbers:
             self._exit_codes.pop(number, None)
-            watched = {"PYTHONPATH": f"{CLOSED}{os.pathsep}{PROJECT}"} | self._paths.get(number, {})
+            watched = {"PYTHONPATH": f"{CLOSED}{os.pathsep}{PROJECT}"} | self._accepted | self._paths.get(number, {})
             self.demo = acts.start_supervisor(self.demo, number, self.owner, watched | dict(extra or {}))
 
     def await_members(self, *numbers: int, seconds: float = PATIENCE_SECONDS, provisioned: bool = True) -> None:

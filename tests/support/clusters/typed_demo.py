@@ -18,6 +18,7 @@ from rmqcluster.base.timed_http import TimedConnection, ask, login
 from rmqcluster.deploy.demo import acts, clients, layout, setups, state, watch
 from rmqcluster.deploy.demo.state import HOST
 from tests.support import lived_in
+from tests.support.accepted_version import accepting
 from tests.support.common import broker_of, wait_until
 
 COMMAND_SECONDS = 900
@@ -150,8 +151,10 @@ def typed_demo(size, series=None, **more):
     with tempfile.TemporaryDirectory(prefix="rmqcluster-test-") as name:
         demo = TypedDemo(Path(name))
         demo.top.chmod(0o755)
+        accepted = accepting(series)
+        demo.environment |= accepted
         try:
-            acts.up(demo.directory, size, print, choice=series, **more)
+            acts.up(demo.directory, size, print, choice=series, settings=accepted | more.pop("settings", {}), **more)
             yield demo
         except BaseException:
             demo.print_logs()

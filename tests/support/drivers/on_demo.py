@@ -21,6 +21,7 @@ from rmqcluster.broker.version import find_scripts
 from rmqcluster.client import Servers
 from rmqcluster.deploy.demo import acts, clients, layout, node, proc, services, state, watch
 from rmqcluster.deploy.demo.state import HOST, DemoState, NodeState
+from tests.support.accepted_version import accepting
 from tests.support.common import broker_of, wait_until
 from tests.support.drivers.driver import ANSWER_SECONDS, Finished, Processes
 
@@ -209,7 +210,7 @@ def _make_demo(ends: ExitStack, say: Callable[[str], None]) -> Path:
     top.chmod(0o755)
     directory = top / "demo"
     ends.callback(lambda: acts.is_there(directory) and acts.down(directory, lambda _: None))
-    acts.up(directory, SIZE, say, choice=os.environ.get("RABBITMQ"))
+    acts.up(directory, SIZE, say, choice=os.environ.get("RABBITMQ"), settings=accepting())
     return directory
 
 

@@ -27,11 +27,12 @@ CACHE = PROJECT / ".swarm-test"
 DEFAULT_SUITE, OFFICIAL = "sid", "official"
 # scripts/images.sh fails if it cannot pull an image that was named.
 OFFICIAL_IMAGES = {
-    "RABBITMQ_BASE": "rabbitmq:4.3-management",
+    "RABBITMQ_BASE": "rabbitmq:4.4-management",
     "REDIS_IMAGE": "redis:8-alpine",
     "POSTGRES_IMAGE": "postgres:18-alpine",
     "PROXY_IMAGE": "haproxy:3.2-alpine",
 }
+SERIES_BY_SUITE = {"sid": "4.3", "trixie": "4.0", "bookworm": "3.10", OFFICIAL: "4.4"}
 OLDER_SERIES = ("4.1", "4.2")  # from conda-forge's builds
 IMAGE = "rmqcluster:latest"
 OFFLINE_BASE = "rmqcluster/offline-base:latest"

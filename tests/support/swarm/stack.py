@@ -29,7 +29,7 @@ from tests.support.drivers.on_swarm import SwarmDriver
 from tests.support.drivers.traffic import Traffic
 from tests.support.drivers.validator import validated
 from tests.support.swarm.hosts import Host
-from tests.support.swarm.images import OLDER_SERIES, PROJECT, tag_member
+from tests.support.swarm.images import DEFAULT_SUITE, OLDER_SERIES, PROJECT, SERIES_BY_SUITE, tag_member
 from tests.support.swarm.swarms import Swarm
 
 NAME = "fog"
@@ -44,7 +44,7 @@ WHOLE_SECONDS = 180.0
 class Stack:
     """One stack in one swarm. On one host it is deployed with SINGLE_HOST=1.
 
-    A new `.env` is as `init --no-production` writes it.
+    A new `.env` is as `init --no-production` writes it, but names the series that the suite's images have.
     """
 
     def __init__(self, swarm: Swarm, directory: Path, **variables: str) -> None:
@@ -56,7 +56,7 @@ class Stack:
         is_new = not self.env_file.exists()
         self.succeeds("init")
         if is_new:
-            self.set(**NO_PRODUCTION)
+            self.set(**NO_PRODUCTION, RABBITMQ_SERIES=SERIES_BY_SUITE[os.environ.get("SUITE") or DEFAULT_SUITE])
 
     # What an operator types
 

@@ -14,7 +14,7 @@ from rmqcluster.deploy.hosts.project import HostsProject, host_of
 from rmqcluster.deploy.swarm.project import environment
 from tests.support.clusters.hosts_rig import wheel
 from tests.support.drivers.traffic import SPARSE_SECONDS, Traffic, goes_on
-from tests.support.systemd.files import dependency_wheels, succeed
+from tests.support.systemd.files import SUITE, dependency_wheels, succeed
 from tests.support.systemd.testbed import SystemdTestbed
 
 COMMAND_SECONDS = 900
@@ -64,6 +64,8 @@ class Workstation:
                     print(time.strftime("%T"), line, end="")
         self.printed += output
         assert command.returncode == code, output
+        if words[0] == "init" and code == 0 and SUITE == "trixie":
+            self.set(RABBITMQ_SERIES="4.0")  # `up` refuses that suite's RabbitMQ unless it is named
         return output
 
     def ssh(self, host: str, script: str) -> None:

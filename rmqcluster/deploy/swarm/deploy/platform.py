@@ -26,6 +26,7 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.cluster.core.logins import AMQP, AMQPS
+from rmqcluster.deploy.rollout import named_version
 from rmqcluster.deploy.rollout.applications import provision_input
 from rmqcluster.deploy.rollout.model import (
     COOKIE,
@@ -40,7 +41,7 @@ from rmqcluster.deploy.rollout.model import (
 from rmqcluster.deploy.rollout.results import check_switched
 from rmqcluster.deploy.rollout.rotation import CREDENTIALS, POSTGRES_PASS, REDIS_PASS
 from rmqcluster.deploy.swarm.compose import by_hand, stack_file
-from rmqcluster.deploy.swarm.deploy import changes, credentials, refusals, rotation
+from rmqcluster.deploy.swarm.deploy import changes, credentials, reclaim, refusals, rotation
 from rmqcluster.deploy.swarm.deploy.inside import POSTGRES, REDIS
 from rmqcluster.deploy.swarm.deploy.member_moves import SwarmMoves
 from rmqcluster.deploy.swarm.deploy.up import Prepared
@@ -101,6 +102,7 @@ class SwarmPlatform:
         self._versions: dict[str, str | None] = {}  # RabbitMQ's version, by image
         self._old_tasks: dict[str, str] = {}  # by service: the id of the task that a deployment replaces
         self._had_members = False
+        self._naming_advice = named_version.env_advice(prepared.version, prepared.given.variables) if prepared else ""
         self._is_probe_outdated = False
         # The credentials that this command has installed. Redis loses a new password when it restarts, so its
         # entry has the id of its task at that time. The other entries are empty.
@@ -140,6 +142,8 @@ class SwarmPlatform:
             credentials=self._pending_credentials(due_credentials),
             size=prepared.project.size if prepared else None,
             version=prepared.version if prepared else None,
+            is_new=False if has_members else self._is_new(seats),
+            naming_advice=self._naming_advice,
             companions=companions,
             permitted=prepared.permitted if prepared else frozenset(),
             intent=intent,
@@ -359,6 +363,18 @@ class SwarmPlatform:
     def _redis_task(self, services: Mapping[str, Service]) -> str:
         """Return the id of Redis' running task, or "" if there is none."""
         return next((task.id for task in self._engine.tasks(services[REDIS].id) if task.runs), "")
+
+    def _is_new(self, seats: Sequence[Seat]) -> bool | None:
+        """Tell whether no member of an undeployed stack has data, on whichever host.
+
+        Searching the other hosts takes a job on each. So this returns None unless a refusal depends on the answer.
+        """
+        prepared = self._prepared
+        if any(seat.version for seat in seats):
+            return False
+        if prepared is None or not named_version.refusal(prepared.version, self._naming_advice):
+            return None
+        return not any(reclaim.member_volumes(self._engine, prepared))
 
     def _changed_secrets(self, service: Service | None) -> tuple[str, ...]:
         """Return the secrets for which the service is to get a new value."""

@@ -14,8 +14,9 @@ from pathlib import PurePosixPath
 
 from rmqcluster.base.commands import BUILD, BUILD_UP, DOWN, UP, Command
 from rmqcluster.cluster.core.versions import series
+from rmqcluster.deploy.rollout.named_version import BASE, SERIES
 from rmqcluster.deploy.swarm.facts import BROKER_ROLE, POSTGRES_ROLE, REDIS_ROLE, SERVICE_LABEL
-from rmqcluster.deploy.swarm.images.names import ALPINE, BASE, SERIES, UBUNTU, UNNAMED_SERIES, VARIANT, variant
+from rmqcluster.deploy.swarm.images.names import ALPINE, UBUNTU, UNNAMED_SERIES, VARIANT, variant
 
 # The variable of .env that chooses the image of each role.
 VARIABLES = {BROKER_ROLE: BASE, REDIS_ROLE: "REDIS_IMAGE", POSTGRES_ROLE: "POSTGRES_IMAGE"}

@@ -7,14 +7,13 @@ was built or loaded here is referred to by its id: Swarm then asks no registry, 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
+from rmqcluster.deploy.rollout.named_version import BASE
 from rmqcluster.deploy.swarm.facts import Image
 from rmqcluster.deploy.swarm.project import backup_wiring, proxy_wiring
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, app_image
 from rmqcluster.errors import ConfigurationError
 
-BASE = "RABBITMQ_BASE"
-SERIES = "RABBITMQ_SERIES"
 VARIANT = "RABBITMQ_VARIANT"
 UNNAMED_SERIES = "4.1"  # the series if .env names none; a newly written .env always names one
 UBUNTU = "ubuntu"

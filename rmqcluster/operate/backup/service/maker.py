@@ -9,11 +9,11 @@ from rmqcluster.broker.node.purge_detector import known_losses
 from rmqcluster.cluster.core.points import Obstacle
 from rmqcluster.cluster.core.queues.helpers import PREFIX as HELPER_PREFIX
 from rmqcluster.cluster.core.queues.purges import QueueLoss
-from rmqcluster.cluster.core.versions import series
+from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 from rmqcluster.deploy.backups.destination import DirectoryDestination
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate.backup.archive import Manifest
-from rmqcluster.operate.backup.batches import MESSAGE_SERIES, READABLE_TYPES, Omission
+from rmqcluster.operate.backup.batches import READABLE_TYPES, Omission
 from rmqcluster.operate.backup.connection import Brokers
 from rmqcluster.operate.backup.contents import Inventory, QueueName
 from rmqcluster.operate.backup.cut import cut
@@ -127,7 +127,7 @@ class PointMaker:
             tasks.dumped if tasks else None,
             inventory.internal_exchanges_included,
             inventory.is_exact,
-            series(inventory.version) in MESSAGE_SERIES,
+            MESSAGE_BACKUPS.works_on(inventory.version),
         )
         queues = [queue for queue in held if queue.key not in undefined]
         return PointContents(manifest, inventory, queues, tasks, directory, gaps), held
@@ -136,7 +136,7 @@ class PointMaker:
         """Return the queues' sizes, and note the members' disks. Only a directory as destination needs either."""
         if not isinstance(self._settings.destination, DirectoryDestination):
             return {}
-        if series(inventory.version) not in MESSAGE_SERIES:
+        if not MESSAGE_BACKUPS.works_on(inventory.version):
             return {}
         survey = BacklogSurvey.of(brokers.call({"verb": "survey"}))
         self._disks = survey.disks

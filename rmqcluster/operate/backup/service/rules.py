@@ -8,8 +8,8 @@ from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.cluster.core.points import Gap, GapKind, Obstacle, ObstacleKind
 from rmqcluster.cluster.core.queues.purges import QueueLoss
-from rmqcluster.cluster.core.versions import series
-from rmqcluster.operate.backup.batches import MESSAGE_SERIES, Omission, SavedQueue
+from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
+from rmqcluster.operate.backup.batches import Omission, SavedQueue
 from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, Inventory, QueueName
 from rmqcluster.operate.backup.held import HeldQueue
 from rmqcluster.operate.backup.points.summary import Pin, PointSummary
@@ -60,7 +60,7 @@ def detail(text: object) -> str:
 
 def queue_gaps(queues: Sequence[SavedQueue], version: str) -> Iterator[Gap]:
     """Yield the gaps that the queues' omissions make. A classic queue that is known to be empty makes none."""
-    if series(version) not in MESSAGE_SERIES:
+    if not MESSAGE_BACKUPS.works_on(version):
         yield Gap(GapKind.SERIES, detail(f"they cannot be read on RabbitMQ {version}"))
         return
     kinds = {

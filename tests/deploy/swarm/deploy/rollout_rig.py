@@ -20,7 +20,7 @@ from tests.deploy.swarm.stack_swarm import FakeSwarm, deploy_quickly
 
 MASTER_LAST = ["rabbitmq2", "rabbitmq3", "rabbitmq1"]
 ROLLED = [one for name in MASTER_LAST for one in (f"drain rabbit@{name}", f"deploy {name}")]
-VERSION = "4.2.5"
+VERSION = "4.4.2"
 
 
 class Operator:

@@ -203,7 +203,7 @@ def test_a_member_that_stops_is_not_said_to_lack_a_host(operator: Operator) -> N
 
 def test_a_series_that_was_not_built_is_pointed_out(operator: Operator) -> None:
     assert operator.up(RABBITMQ_SERIES="4.3") == []
-    assert operator.said[0].startswith("warning: RABBITMQ_SERIES is 4.3, but the members' image has RabbitMQ 4.2.5")
+    assert operator.said[0].startswith("warning: RABBITMQ_SERIES is 4.3, but the members' image has RabbitMQ 4.4.2")
 
 
 def test_a_wrong_variant_is_refused(operator: Operator) -> None:

@@ -34,12 +34,12 @@ pytestmark = pytest.mark.ci
 
 @pytest.fixture
 def stopped(swarm, tmp_path, monkeypatch):
-    """After `down`, with a volume on which 4.2.5 has served. The probe's script runs in a shell here."""
+    """After `down`, with a volume on which 4.4.5 has served. The probe's script runs in a shell here."""
     volume = swarm.volumes["fog_rabbitmq1_data"] = tmp_path / "volume"
     environment = {"RABBITMQ_MNESIA_BASE": f"{volume}/mnesia", "RABBITMQ_ERLANG_COOKIE": "x" * 20}
     disk = DataVolume(load(environment, None, hostname="rabbitmq1"))
     disk.state_dir.mkdir(parents=True)
-    disk.write_marker(Marker("cluster", Stage.MEMBER, 1, version="4.2.5"))
+    disk.write_marker(Marker("cluster", Stage.MEMBER, 1, version="4.4.5"))
 
     def probe(engine, image, script, mounts):
         script = script.replace("/volume", str(swarm.volumes[mounts[0]["Source"]]))
@@ -79,15 +79,15 @@ def test_a_change_outwaits_a_moment_of_degradation(running, run, monkeypatch, wo
 
 def test_an_older_patch_release_after_down_needs_consent(stopped, run, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO())
-    stopped.version = "4.2.4"
+    stopped.version = "4.4.4"
 
     code, out, _ = run("up")
     assert (code, stopped.changes) == (1, [])
-    assert "RabbitMQ 4.2.4 is older than 4.2.5, which rabbitmq1 had" in out
+    assert "RabbitMQ 4.4.4 is older than 4.4.5, which rabbitmq1 had" in out
     assert run("up", "--yes")[0] == 0
 
 
-@pytest.mark.parametrize("version", ["4.2.5", "4.2.10"])
+@pytest.mark.parametrize("version", ["4.4.5", "4.4.10"])
 def test_the_same_or_a_later_release_after_down_starts_unasked(stopped, run, version):
     stopped.version = version
     code, out, _ = run("up")
@@ -242,7 +242,7 @@ def test_a_full_queue_fails_only_the_change_that_may_have_caused_it(running, run
 
 @pytest.mark.parametrize(("release", "code"), [("0.18.2", 78), ("0.19.0", 0), (None, 0)])
 def test_an_image_that_is_too_old_is_not_deployed(swarm, run, monkeypatch, release, code):
-    monkeypatch.setattr(image_facts, "inspect", lambda *_: image_facts.ImageFacts("4.2.5", release=release))
+    monkeypatch.setattr(image_facts, "inspect", lambda *_: image_facts.ImageFacts("4.4.5", release=release))
 
     found, _, err = run("up")
 

@@ -31,7 +31,7 @@ class WholeSwarm(FakeSwarm):
 
     hosts: tuple = (node("manager1"),)
     other_networks: set = field(default_factory=set)
-    version: str = "4.2.5"  # in the members' image
+    version: str = "4.4.5"  # in the members' image
     stack, name = STACK, "manager1"
 
     @property

@@ -242,7 +242,7 @@ def test_a_wrong_series_builds_nothing(programs: Path) -> None:
 
 
 def test_a_new_stack_is_on_ubuntu(programs: Path) -> None:
-    assert "BASE=rabbitmq:4.3-management " in build(programs, (TOP / ".env.example").read_text())[2]
+    assert "BASE=rabbitmq:4.4-management " in build(programs, (TOP / ".env.example").read_text())[2]
 
 
 @pytest.mark.parametrize("beside", ["", "RABBITMQ_BASE=here:1"])
