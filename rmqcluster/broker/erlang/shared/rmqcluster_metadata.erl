@@ -1,6 +1,6 @@
 %% Tells where RabbitMQ keeps its metadata, and who the members are, in the same way on every series.
 -module(rmqcluster_metadata).
--export([is_khepri/0, catch_up/1, members/0]).
+-export([is_khepri/0, catch_up/1, members/0, running/0, serves/0]).
 
 poll_ms() -> 10.
 
@@ -37,3 +37,9 @@ applied_index(Server, TimeoutMs) ->
 
 %% Returns all members of the cluster, whether they run or not.
 members() -> try rabbit_nodes:list_members() catch error:undef -> rabbit_nodes:all() end.
+
+%% Returns the members on which RabbitMQ runs. It asks all of them, so a silent one delays the answer.
+running() -> try rabbit_nodes:list_running() catch error:undef -> rabbit_nodes:all_running() end.
+
+%% Tells whether this member has booted, and is not drained.
+serves() -> rabbit_boot_state:get() =:= ready andalso not rabbit_maintenance:is_being_drained_local_read(node()).

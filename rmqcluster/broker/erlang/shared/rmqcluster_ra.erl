@@ -1,0 +1,37 @@
+%% Finds this broker's Ra servers, such as the replicas of quorum queues, and reads what Ra's tables say about them.
+-module(rmqcluster_ra).
+-export([name/1, uid/1, directory/1, running/0, membership/1, counter/3]).
+
+%% Returns the name of a quorum queue's Raft group, under which each of its replicas is registered.
+name(Queue) ->
+    {RaName, _} = amqqueue:get_pid(Queue),
+    RaName.
+
+%% Returns the id of this broker's replica, or `undefined` if it has none. A replica that is made anew has another id.
+uid(RaName) -> ra_directory:uid_of(quorum_queues, RaName).
+
+%% Returns the directory with the files of the replica that has this id.
+directory(UId) -> ra_env:server_data_dir(quorum_queues, UId).
+
+%% Returns {RaName, RaftState, Membership} for each server that runs. One that was killed leaves its row in the table.
+running() ->
+    [{element(1, Row), element(2, Row), membership_in(Row)}
+        || Row <- ets:tab2list(ra_state), is_pid(whereis(element(1, Row)))].
+
+%% Returns `voter`, `promotable`, `non_voter` or `unknown`.
+membership(RaName) ->
+    case ets:lookup(ra_state, RaName) of
+        [Row] -> membership_in(Row);
+        [] -> unknown
+    end.
+
+%% Older releases have only voters, and no such column.
+membership_in(Row) when tuple_size(Row) < 3 -> unknown;
+membership_in(Row) -> element(3, Row).
+
+%% Returns one of a server's counters, which remain after it has stopped. RabbitMQ 3.10 has none of these.
+counter(RaName, Counter, IfUnknown) ->
+    case catch ra:key_metrics({RaName, node()}) of
+        #{Counter := Value} -> Value;
+        _ -> IfUnknown
+    end.
