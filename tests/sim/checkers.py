@@ -259,6 +259,7 @@ class Checker:
         self._starts_in_time(process, snapshot)
         self.links.decided(process, snapshot)
         self.status.shows(process, snapshot)
+        self.world.no_effect.decided(process, snapshot)
 
     def _starts_in_time(self, process: "SimProcess", snapshot: Snapshot) -> None:
         """A node with data starts, whatever Redis does."""

@@ -104,6 +104,7 @@ class Options:
     measures_links: bool = False  # costly, so only where the schedule is about that
     accepted_links: tuple[tuple[str, str], ...] = ()
     copy_seconds: float = 0.0  # how long a member takes to receive the large queues; 0 if there are none
+    without_effect: str = ""  # the call that the fault `no_effect` swallows
 
     def describe(self) -> str:
         start = ", ".join(f"{s:.1f}" for s in self.start_at)
@@ -113,6 +114,8 @@ class Options:
             f"{self.heartbeat_seconds:g} s, boots up to {self.boot_seconds:.1f} s, RabbitMQ {self.version}, "
             f"join by {how}, copies of {self.copy_seconds:g} s"
         )
+        if self.without_effect:
+            head += f", {self.without_effect} without effect"
         return "\n  ".join([head, *map(str, self.faults)])
 
 

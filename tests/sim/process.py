@@ -308,7 +308,8 @@ class SimProcess:
         )
         store = SimStore(self, world.plant.store(world.state, self.node, self.instance, policy))
         self.worker = StoreWorker(store, policy, self.clock, self.instance)
-        self.prober = Prober(SimApi(self), policy, self.clock)
+        api = SimApi(self)
+        self.prober = Prober(api, policy, self.clock)
         parts = Parts(
             store,
             self.worker,
@@ -320,6 +321,7 @@ class SimProcess:
             SimJournal(self),  # type: ignore[arg-type]
             self.clock,
         )
+        world.no_effect.attach(self, parts, api)
         with patch.object(act, "OperationRunner", world.plant.runner):
             agent = Agent(identity, policy, parts)
         agent.member_rules, agent.monitor_rules = world.plant.member_rules, world.plant.monitor_rules

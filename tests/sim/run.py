@@ -10,6 +10,7 @@ from tests.sim.copies import COPYING_SEEDS, draw_copying
 from tests.sim.faults import Options, draw
 from tests.sim.kernel import Violation
 from tests.sim.link_faults import LIMPING_SEEDS, draw_limping
+from tests.sim.no_effect import NO_EFFECT_SEEDS, draw_no_effect
 from tests.sim.plants import NOTHING, Plant
 from tests.sim.world import World
 
@@ -67,12 +68,12 @@ def converge(world: World) -> float:
 def settle(world: World) -> float:
     """End all faults, and wait until the supervisors have done all that they must. Returns the virtual seconds."""
     world.heal()
-    return _await(world, lambda: judge.missing(world), "the last fault")
+    return _await(world, lambda: judge.missing(world) or world.no_effect.lingering(), "the last fault")
 
 
 def _await(world: World, missing: Callable[[], str], cause: str) -> float:
     began = world.kernel.now
-    limit = began + CONVERGE_SECONDS + world.checker.links.back_off_seconds()
+    limit = began + CONVERGE_SECONDS + world.checker.links.back_off_seconds() + world.no_effect.back_off_seconds
     while problem := missing():
         if world.kernel.now > max(limit, world.copies_of_replicas.advanced_at + CONVERGE_SECONDS):
             raise Violation("L2", f"not whole {world.kernel.now - began:.0f} s after {cause}: {problem}")
@@ -88,6 +89,8 @@ def lose_majority(world: World) -> None:
 
 
 def options_of(seed: int) -> Options:
+    if seed in NO_EFFECT_SEEDS:
+        return draw_no_effect(seed)
     if seed in COPYING_SEEDS:
         return draw_copying(seed)
     return draw_limping(seed) if seed in LIMPING_SEEDS else draw(seed)

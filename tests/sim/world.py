@@ -22,6 +22,7 @@ from tests.sim.copies import Copies
 from tests.sim.faults import STALL_KINDS, Fault, Options
 from tests.sim.kernel import Kernel, Violation
 from tests.sim.links import EFFECTS, Links
+from tests.sim.no_effect import NoEffect
 from tests.sim.operator import Operator
 from tests.sim.plants import NOTHING, Plant
 from tests.sim.process import SimProcess
@@ -83,6 +84,7 @@ class World:
         self.tables = Tables(self)
         self.stalls = Stalls(self)
         self.links = Links(self, seed)
+        self.no_effect = NoEffect(self)
         self.operator = Operator(self)
         self.kernel.after(CLIENT_SECONDS, self._publish)
 
@@ -351,6 +353,8 @@ class World:
         self.kernel.log("fault", str(fault))
         if fault.kind.startswith("redis"):
             self._strike_redis(fault)
+        elif fault.kind == "no_effect":
+            self.no_effect.strike(fault)
         elif fault.kind == "all_down":
             for name in self.names:
                 self._kill(name, self.random.uniform(0.0, fault.seconds))
@@ -363,13 +367,16 @@ class World:
         elif fault.kind in ("partition", "one_way_cut", "api_trouble", "copies_hang", *EFFECTS):
             self._strike_network(fault, node)
         elif fault.kind == "rolling_restart":
-            for place in range(len(self.names)):
-                one = replace(fault, kind="stop", node=place)
-                self.kernel.after(place * (8.0 + fault.seconds / 2), lambda one=one: self.strike(one))  # type: ignore[misc]
+            self._restart_in_turn(fault)
         elif fault.kind in ("twin", "renamed", "exchanged"):
             (self._twin if fault.kind == "twin" else self._swap)(fault, node)
         else:
             self._strike_member(fault, node)
+
+    def _restart_in_turn(self, fault: Fault) -> None:
+        for place in range(len(self.names)):
+            one = replace(fault, kind="stop", node=place)
+            self.kernel.after(place * (8.0 + fault.seconds / 2), lambda one=one: self.strike(one))  # type: ignore[misc]
 
     def _strike_network(self, fault: Fault, node: str) -> None:
         if fault.kind in EFFECTS:
@@ -588,6 +595,7 @@ class World:
         self.state.available = True
         self._cut(frozenset())
         self.links.heal()
+        self.no_effect.is_on = False
         for disk in self.disks.values():
             disk.stalled_at = math.inf
         for twin in tuple(self.twins):

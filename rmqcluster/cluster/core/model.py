@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 
 from rmqcluster.base.config.policy import JoinMode as JoinMode
 from rmqcluster.base.config.policy import Policy as Policy
+from rmqcluster.cluster.core.backoff import IneffectiveAction, RuleStreak
 from rmqcluster.cluster.core.disk import Disk as Disk
 from rmqcluster.cluster.core.disk import DiskHealth, FileCheck
 from rmqcluster.cluster.core.disk import DiskKind as DiskKind
@@ -143,6 +144,7 @@ class Announcement:
     applications: str = ""  # the hashes of its other settings and its applications' accounts
     release: str = ""  # the version of rmqcluster that it runs; "" if that is unknown
     unfinished_rollout: str | None = None  # lease holder only: describes the last rollout, if that stopped half-way
+    ineffective: tuple[IneffectiveAction, ...] = ()  # its actions that report success and have no effect
 
     @property
     def has_identity(self) -> bool:
@@ -357,6 +359,8 @@ class Observation(_Answered):
     tables_check: TablesCheck | None = None  # why those tables were not loaded
     failures: int = 0  # how many long actions have failed in a row
     provision_failed_at: float | None = None
+    provisioned_at: float = 0.0  # when this supervisor last provisioned; 0 if never
+    streaks: Mapping[int, RuleStreak] = field(default_factory=dict)  # by rule: its attempts for a cause that remains
     hopeless_since: float = 0.0  # the broker is down, and there is neither a founding nor a member to join
     predecessor: str | None = None  # the instance that held the data directory's lock before us, and so is dead
     was_registered: bool = False  # our last write to Redis included a heartbeat
@@ -428,3 +432,4 @@ class Decision:
     held: Hold | None = None  # set if the member has to wait for the operator
     code: Code | None = None  # marks the decisions that other code has to recognise
     is_settled: bool = False  # the broker has finished booting, and nothing is urgent
+    paused: tuple[int, ...] = ()  # the rules that match, but wait because their actions have had no effect

@@ -8,7 +8,7 @@ have disk space for it. A *long action* is one that runs beside the supervisor's
 from dataclasses import replace
 
 from rmqcluster.base.text import listed
-from rmqcluster.cluster.core import evidence, generations, limping
+from rmqcluster.cluster.core import backoff, evidence, generations, limping
 from rmqcluster.cluster.core.hosts import host_name, is_same_host
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, Observation, StoreView
 from rmqcluster.cluster.core.operations import KINDS, Operation, OperationKind
@@ -28,8 +28,6 @@ ENDING_BYTES = 512 * 2**20  # A copy with less than this left may end within tha
 REBALANCE_AGAIN_SECONDS = (60.0, 600.0)  # the shortest and the longest pause between two rebalances
 GRACE_PERIODS_AFTER_STALL = 4  # how long after a member's stall no leaders are moved
 ACCEPTED_SECONDS = 3600.0  # how long accepted damage counts as the reason why a member's replicas crash
-FAILED_SECONDS = 10.0  # the pause after a long action has failed
-FAILED_SECONDS_MAX = 300.0  # the pause after many have failed in a row
 
 
 def live_members(o: Observation) -> frozenset[str]:
@@ -68,18 +66,18 @@ def usable(o: Observation) -> frozenset[str]:
     return o.view.running - drained - {limping.limping(o)} if o.view is not None else frozenset()
 
 
-def failed_lately(o: Observation, longest_seconds: float = FAILED_SECONDS_MAX) -> bool:
+def failed_lately(o: Observation, longest_seconds: float = backoff.PAUSE_SECONDS_MAX) -> bool:
     """Tell whether the pause after a failed long action still lasts.
 
     The pause doubles with each failure in a row, up to `longest_seconds`.
     """
-    pause_seconds = min(longest_seconds, FAILED_SECONDS * 2 ** max(0, min(o.failures, 10) - 1))
+    pause_seconds = backoff.pause_seconds(o.failures, longest_seconds)
     return o.act_failed_at is not None and not o.waited(o.act_failed_at, pause_seconds)
 
 
 def failed_just_now(o: Observation) -> bool:
     """Tell whether a long action failed within the shortest pause. An operator's request waits no longer than that."""
-    return o.act_failed_at is not None and not o.waited(o.act_failed_at, FAILED_SECONDS)
+    return o.act_failed_at is not None and not o.waited(o.act_failed_at, backoff.PAUSE_SECONDS)
 
 
 def is_converting(o: Observation) -> bool:

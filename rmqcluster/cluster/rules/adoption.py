@@ -16,9 +16,10 @@ from rmqcluster.cluster.core.adoption import BEFORE_CONSENT, NOT_ADOPTED, is_pen
 from rmqcluster.cluster.core.model import DiskKind, Observation, Stage
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.remarks import HoldKind
-from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section, yielding
 from rmqcluster.cluster.rules.proven import maintenance_requested
 from rmqcluster.cluster.rules.shared import (
+    ON_AN_OPERATION,
     broker_down,
     broker_ready,
     holding,
@@ -122,10 +123,13 @@ MEMBER_RULES = (
          "members, replicas and accounts stay as they are until the operator agrees"),
 )
 MONITOR_RULES = section(lease_is_mine,
-    Rule(738, (adopting, operation_needs_consent), refuse_before_consent,
-         "members, replicas and accounts stay as they are until the operator agrees"),
-    Rule(756, (adoption_requested, all_converted), record_consent, "the operator agreed; the disks remember it"),
-    Rule(757, (adoption_requested,), refuse_adoption, "a member without a supervisor would be taken for lost"),
+    *yielding(
+        Rule(738, (adopting, operation_needs_consent), refuse_before_consent,
+             "members, replicas and accounts stay as they are until the operator agrees"),
+        Rule(756, (adoption_requested, all_converted), record_consent, "the operator agreed; the disks remember it"),
+        Rule(757, (adoption_requested,), refuse_adoption, "a member without a supervisor would be taken for lost"),
+        but_not_to=ON_AN_OPERATION,
+    ),
     *section(adopting,
         Rule(812, (joiner_inspection_due,), inspect_queues, "the next member is converted when all have caught up"),
         Rule(815, (members_unconverted,), wait_for_conversion,

@@ -21,7 +21,7 @@ from rmqcluster.cluster.core.actions import (
 from rmqcluster.cluster.core.founding_facts import Founding
 from rmqcluster.cluster.core.model import BrokerPhase, Observation, Purpose, Stage
 from rmqcluster.cluster.core.remarks import HoldKind
-from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section, yielding
 from rmqcluster.cluster.rules.shared import (
     STANDING_SECONDS,
     broker_ready,
@@ -259,7 +259,8 @@ RULES = (
     *section(founding_boot,
         Rule(535, (not_committed, has_unexpected_contents), end_spoiled,
              "before the commit only its own accounts, queues and members may be in it"),
-        Rule(540, (broker_ready, not_committed, not_offered), offer, "joiners need the founder's name"),
+        # A founder whose offer has no effect still gives up in time (555), so that another node can try.
+        *yielding(Rule(540, (broker_ready, not_committed, not_offered), offer, "joiners need the founder's name")),
         Rule(545, (broker_ready, not_committed, contents_unknown, not_busy), inspect,
              "unknown contents must not be committed"),
         Rule(550, (broker_ready, not_committed, membership_confirmed, announcements_agree, has_only_expected_contents),

@@ -112,6 +112,11 @@ def alone_until_joined(o: Observation) -> bool:
     return _booted_to_join_by_command(o) and stands_alone(o)
 
 
+def still_alone(o: Observation) -> bool | None:
+    """Tell whether the broker stands alone, or return None until it has answered: the cause of a join by command."""
+    return None if o.view is None else stands_alone(o)
+
+
 def busy(o: Observation) -> bool:
     """Tell whether a long action of this supervisor is running."""
     return o.busy is not None
@@ -188,7 +193,7 @@ RULES = section(joining_boot,
     # A join by command is a long action. Wait while one runs, pause after one has failed, and otherwise start one.
     Rule(585, (stands_alone, busy), wait_for_proof, "one long action at a time"),
     Rule(586, (stands_alone, join_failed_lately), wait_after_failure, "a failed join is not retried in a tight loop"),
-    Rule(587, (stands_alone, joins_by_command), join_by_command, "RMQCLUSTER_JOIN asks for it"),
+    Rule(587, (stands_alone, joins_by_command), join_by_command, "RMQCLUSTER_JOIN asks for it", cause=still_alone),
     # This broker was never a member, so it has sent no publisher confirm, and discarding its data loses nothing.
     Rule(590, (strayed,), kill_standalone, "a node that booted alone has confirmed no message"),
     # Nothing shows that this broker is outside the cluster. It may hold replicas, so it is held instead of killed.

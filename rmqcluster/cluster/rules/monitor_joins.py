@@ -16,6 +16,7 @@ from rmqcluster.cluster.rules.engine import Outcome
 from rmqcluster.cluster.rules.shared import (
     lease_epoch,
     replicas_missing,
+    replicas_to_change,
     under_way,
 )
 
@@ -42,6 +43,11 @@ def joiner_lacks_replicas(o: Observation) -> bool:
     subject = operation.subject if operation is not None and join_under_way(o) else None
     has_arrived = o.view is not None and subject in upkeep.live_members(o) & o.view.running
     return has_arrived and under_way(o).grower in ("", o.me) and o.busy is None and replicas_missing(o)
+
+
+def replicas_for_joiner(o: Observation) -> object:
+    """Return the replicas that the join under way has yet to change: the cause of its growth."""
+    return join_under_way(o) and replicas_to_change(o)
 
 
 def own_growth_is_over(o: Observation) -> bool:

@@ -14,8 +14,9 @@ from rmqcluster.cluster.core import evidence, repairs, upkeep
 from rmqcluster.cluster.core.actions import Provision, RemoveMember, Report, RestoreRecord, SetMaster, StartOperation
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation
 from rmqcluster.cluster.core.operations import OperationKind, deadline_seconds, executor_of
+from rmqcluster.cluster.core.queues.facts import is_worth_rebalancing, rebalance_moves
 from rmqcluster.cluster.core.retirement import is_outside
-from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section, yielding
 from rmqcluster.cluster.rules.shared import (
     candidates,
     idle,
@@ -24,6 +25,7 @@ from rmqcluster.cluster.rules.shared import (
     lease_epoch,
     lease_is_mine,
     replicas_missing,
+    replicas_to_change,
     store,
 )
 
@@ -116,8 +118,10 @@ def inspection_due(o: Observation) -> bool:
     """Tell whether the queues were not inspected recently, or not since the members changed.
 
     Before the first provisioning, an inspection is due only if a member is wiped, because replacing it needs one.
+    A provisioning that has left no stamp counts too, or no queue would ever be repaired.
     """
-    is_unprovisioned = o.wanted_stamp is not None and not o.broker.stamp and not upkeep.wiped(o)
+    was_provisioned = bool(o.broker.stamp) or (o.broker.stamp is not None and o.provisioned_at > 0)
+    is_unprovisioned = o.wanted_stamp is not None and not was_provisioned and not upkeep.wiped(o)
     return not is_unprovisioned and joiner_inspection_due(o)
 
 
@@ -194,6 +198,33 @@ def all_members_present(o: Observation) -> bool:
     )
     patience_seconds = JOINER_PATIENCE_SECONDS if some_are_joining else o.policy.settle_seconds
     return o.waited(o.lease_since, patience_seconds)
+
+
+# The causes of the rules that see their effect only in a later reading; see `Rule.cause`.
+
+
+def unprovisioned(o: Observation) -> object:
+    """Return the differing stamps, or else what an inspection has found missing."""
+    if o.broker.stamp is None:
+        return None
+    if o.broker.stamp != o.wanted_stamp:
+        return o.broker.stamp, o.wanted_stamp
+    return None if o.queues is None else o.queues.absent or o.queues.needs_provisioning
+
+
+def next_repair(o: Observation) -> object:
+    """Return the repair that is due. It includes the number of its tries, whose limit otherwise ends the repeats."""
+    if not upkeep.is_current(o):
+        return None
+    diagnosis = repairs.due(o)
+    return diagnosis is not None and (diagnosis.repair.kind, diagnosis.labels, diagnosis.tries)
+
+
+def leaders_to_move(o: Observation) -> object:
+    """Return the moves that a rebalance would make."""
+    if o.queues is None or not upkeep.is_current(o):
+        return None
+    return is_worth_rebalancing(o.queues, upkeep.usable(o)) and rebalance_moves(o.queues, upkeep.usable(o))
 
 
 def restore_record(o: Observation) -> Outcome:
@@ -293,24 +324,34 @@ def rebalance(o: Observation) -> Outcome:
 
 # fmt: off
 RULES = (
-    Rule(810, (lease_is_mine, record_contradicts_disks), restore_record, "a majority of the disks outranks Redis"),
+    # No member is forgotten (876) while it would find no record or no master by which to join again.
+    *yielding(
+        Rule(810, (lease_is_mine, record_contradicts_disks), restore_record, "a majority of the disks outranks Redis"),
+        Rule(850, (lease_is_mine, master_vacant), elect, "joiners need a live, proven member"),
+        but_not_to=(876,),
+    ),
     Rule(820, (all_heartbeats_gone,), suspect_redis, "when all heartbeats disappear at once, Redis is at fault"),
     *section(lease_is_mine,
-        Rule(830, (a_member_is_gone,), remove_gone, "its heartbeat is gone, and the brokers do not see it"),
-        Rule(840, (a_member_is_suspect,), report_suspect, "a member whose broker runs is only suspect"),
-        Rule(850, (master_vacant,), elect, "joiners need a live, proven member"),
-    ),
-    *section(lease_is_mine,
-        Rule(860, (must_provision, all_configured_alike, all_members_present), provision,
-             "accounts exist only in the committed cluster"),
+        *yielding(
+            Rule(830, (a_member_is_gone,), remove_gone, "its heartbeat is gone, and the brokers do not see it"),
+            Rule(840, (a_member_is_suspect,), report_suspect, "a member whose broker runs is only suspect"),
+        ),
+        *yielding(
+            Rule(860, (must_provision, all_configured_alike, all_members_present), provision,
+                 "accounts exist only in the committed cluster", cause=unprovisioned),
+            but_not_to=(887,),  # It would say that provisioning waits for joiners.
+        ),
         Rule(872, (inspection_due,), inspect_queues, "the replication of queues is read, never assumed"),
-        Rule(874, (no_operation, repair_due), repair,
-             "a lasting fault with a safe repair is repaired, a bounded number of times"),
-        Rule(876, (no_operation, a_member_can_be_replaced), replace,
-             "a member without its data is a new node with an old name"),
-        Rule(878, (no_operation, replicas_missing, no_retirement_follows), grow, "every queue keeps its own target"),
-        Rule(880, (no_operation, leaders_to_spread), rebalance,
-             "leaders move once, after everything is quiet and caught up"),
+        *yielding(
+            Rule(874, (no_operation, repair_due), repair,
+                 "a lasting fault with a safe repair is repaired, a bounded number of times", cause=next_repair),
+            Rule(876, (no_operation, a_member_can_be_replaced), replace,
+                 "a member without its data is a new node with an old name", cause=upkeep.wiped),
+            Rule(878, (no_operation, replicas_missing, no_retirement_follows), grow,
+                 "every queue keeps its own target", cause=replicas_to_change),
+            Rule(880, (no_operation, leaders_to_spread), rebalance,
+                 "leaders move once, after everything is quiet and caught up", cause=leaders_to_move),
+        ),
         Rule(885, (must_provision, configurations_differ), report_differences,
              "members would undo each other's provisioning"),
         Rule(887, (must_provision,), wait_for_joiners, "queues are declared with all their replicas"),

@@ -22,7 +22,7 @@ from rmqcluster.cluster.core.model import BrokerPhase, Observation
 from rmqcluster.cluster.core.operations import KINDS, LATE, By, OperationKind, in_words
 from rmqcluster.cluster.core.queues.helpers import helpers
 from rmqcluster.cluster.core.remarks import Code
-from rmqcluster.cluster.rules.engine import Outcome, Rule, section
+from rmqcluster.cluster.rules.engine import Outcome, Rule, section, yielding
 from rmqcluster.cluster.rules.failing_disk import disk_unusable
 from rmqcluster.cluster.rules.monitor_joins import (
     admit,
@@ -34,8 +34,10 @@ from rmqcluster.cluster.rules.monitor_joins import (
     joiner_to_admit,
     own_growth_is_over,
     release_growth,
+    replicas_for_joiner,
 )
 from rmqcluster.cluster.rules.shared import (
+    ON_AN_OPERATION,
     candidates,
     idle,
     inspect_queues,
@@ -244,11 +246,16 @@ def complete_retirement(o: Observation) -> Outcome:
     return Outcome((EndOperation(operation, "done", text),), text)
 
 
+# The rules that take or give up the lease, or record its epoch, never yield: all later ones rely on them. Those that
+# refuse or end an operation yield to none that would carry it out.
 # fmt: off
 RULES = (
-    Rule(704, (record_has_lapsed, owners_are_idle), end_lapsed,
-         "an operation that nobody works on would block all others"),
-    Rule(708, (own_growth_is_over,), release_growth, "a join stays open only while its growth may be running"),
+    *yielding(
+        Rule(704, (record_has_lapsed, owners_are_idle), end_lapsed,
+             "an operation that nobody works on would block all others"),
+        Rule(708, (own_growth_is_over,), release_growth, "a join stays open only while its growth may be running"),
+        but_not_to=ON_AN_OPERATION,
+    ),
     *section(cannot_act,
         Rule(710, (lease_is_mine,), release, "only a member whose broker sees a majority holds the lease"),
         Rule(720, (), idle, "this member cannot act for the cluster"),
@@ -256,21 +263,26 @@ RULES = (
     Rule(730, (lease_of_another,), idle, "another member holds the lease"),
     Rule(735, (lease_free, just_emptied, not_busy), idle,
          "the last holder of the lease may be at work for the cluster, and takes it again first"),
-    Rule(740, (lease_free,), take_lease, "a member on the majority side has to act"),
-    Rule(741, (operation_is_late,), refuse_late,
-         "a request is carried out once: Redis may have been restored with an old copy of it"),
-    *section(lease_is_mine,
+    Rule(740, (lease_free,), take_lease, "a member on the majority side has to act", cause=lease_free),
+    *yielding(
+        Rule(741, (operation_is_late,), refuse_late,
+             "a request is carried out once: Redis may have been restored with an old copy of it"),
+        but_not_to=ON_AN_OPERATION,
     ),
     Rule(745, (epoch_not_on_disk,), remember_epoch, "an epoch that was used must outlive an emptied Redis"),
-    Rule(746, (lease_is_mine, failover_requested), fail_over, "the operator requested it"),
     *section(lease_is_mine,
-        Rule(747, (operation_to_perform,), perform, "one member carries out a cluster operation, once"),
-        Rule(748, (join_is_complete, no_grower), complete_join,
-             "a join ends when its subject is confirmed and caught up"),
-        Rule(749, (joiner_to_admit,), admit, "a blank node under a listed name would vote on data that it never had"),
-        Rule(750, (joiner_lacks_replicas,), grow_for_join,
-             "a join includes the replicas of the new member"),
-        Rule(752, (subject_has_retired,), complete_retirement, "a member that has left may be unable to say so"),
+        *yielding(
+            Rule(746, (failover_requested,), fail_over, "the operator requested it"),
+            Rule(747, (operation_to_perform,), perform, "one member carries out a cluster operation, once"),
+            Rule(748, (join_is_complete, no_grower), complete_join,
+                 "a join ends when its subject is confirmed and caught up"),
+            Rule(749, (joiner_to_admit,), admit,
+                 "a blank node under a listed name would vote on data that it never had"),
+            Rule(750, (joiner_lacks_replicas,), grow_for_join,
+                 "a join includes the replicas of the new member", cause=replicas_for_joiner),
+            Rule(752, (subject_has_retired,), complete_retirement, "a member that has left may be unable to say so"),
+            but_not_to=ON_AN_OPERATION,
+        ),
         Rule(755, (join_under_way, joiner_inspection_due), inspect_queues,
              "the replication of queues is read, never assumed"),
         Rule(758, (conversion_to_inspect,), inspect_queues,

@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.records import SET_ASIDE
 from rmqcluster.cluster.rules import failing_disk
-from rmqcluster.cluster.rules.engine import Outcome, Rule
+from rmqcluster.cluster.rules.engine import Outcome, Rule, yielding
 from rmqcluster.cluster.rules.shared import (
     broker_down,
     broker_ready,
@@ -259,8 +259,11 @@ MEMBER_RULES = (
     Rule(508, (drain_on_bad_link,), wait_to_yield, "a drain needs working links"),
 )
 MONITOR_RULES = (
-    Rule(706, (drained_aside,), complete_drain, "the member itself may not reach Redis"),
-    Rule(707, (drain_cannot_succeed,), refuse_drain, "every wait has a timeout"),
+    *yielding(
+        Rule(706, (drained_aside,), complete_drain, "the member itself may not reach Redis"),
+        Rule(707, (drain_cannot_succeed,), refuse_drain, "every wait has a timeout"),
+        but_not_to=(707,),
+    ),
     Rule(873, (lease_is_mine, view_distorted, no_local_repair_due), idle,
          "nothing is rebuilt or moved on a view across a bad link"),
 )

@@ -20,12 +20,16 @@ from rmqcluster.cluster.core.actions import (
 from rmqcluster.cluster.core.disk import CLUSTER_DATA
 from rmqcluster.cluster.core.model import BrokerPhase, DiskKind, Observation, Purpose, StoreView
 from rmqcluster.cluster.core.operations import JOINS, Operation, OperationKind, deadline_seconds, executor_of, in_words
+from rmqcluster.cluster.core.queues import growth
+from rmqcluster.cluster.core.queues.facts import strays
 from rmqcluster.cluster.core.remarks import Hold, HoldKind
 from rmqcluster.cluster.rules.engine import Outcome
 
 STANDING_SECONDS = 15.0  # how long a broker that stopped its application is left to itself
 TABLES_AGAIN_SECONDS = 20.0  # between two checks of the metadata tables
 AGAIN_SECONDS = 1.0  # between two checks whether a queue still needs this member, or two attempts at a step
+# The numbers of the lease holder's rules that carry out or end an operation.
+ON_AN_OPERATION = (746, 747, 748, 749, 750, 752, 756, 757)
 
 
 def broker_down(o: Observation) -> bool:
@@ -397,6 +401,16 @@ def replicas_missing(o: Observation) -> bool:
     alarms = o.view.alarms if o.view is not None else ()
     are_missing = upkeep.is_current(o) and upkeep.missing_replicas(o) > 0
     return are_missing and not alarms and not upkeep.failed_lately(o)
+
+
+def replicas_to_change(o: Observation) -> frozenset[tuple[str, str]] | None:
+    """Return the queue and the node of each replica that a growth would add or remove, or None if that is unknown."""
+    if o.queues is None or not upkeep.is_current(o):
+        return None
+    usable = upkeep.usable(o)
+    starting = growth.plan(o.queues, usable, o.policy.replicas).starting
+    replicas = (*starting, *growth.unsettled(o.queues, usable), *strays(o.queues))
+    return frozenset((queue.label, node) for queue, node in replicas)
 
 
 def idle(o: Observation) -> Outcome:

@@ -9,7 +9,7 @@ from itertools import groupby
 from typing import Any, cast
 
 from rmqcluster.cluster.core.model import Observation
-from rmqcluster.cluster.rules.engine import Condition, Rule
+from rmqcluster.cluster.rules.engine import Condition, Rule, decide
 
 # How many facts are shown. The last one that a condition reads usually decides it, and the one before gives the
 # context.
@@ -42,11 +42,21 @@ def why_not(rules: Sequence[Rule], o: Observation) -> tuple[WhyNot, ...]:
 
 def _failed(rules: Sequence[Rule], o: Observation) -> Iterator[tuple[int, str, tuple[str, ...]]]:
     """Yield the number, the first false condition and its facts for each rule above the one that matches."""
+    decision = decide(rules, o)
+    paused = [rule for rule in rules if rule.number in decision.paused]
     for rule in rules:
-        false_condition = next((condition for condition in rule.when if not condition(o)), None)
-        if false_condition is None:
+        if rule in paused:
+            streak = o.streaks[rule.number]
+            waited = f"waited {o.now - streak.succeeded_at:.0f} of {streak.pause_seconds:g} s"
+            yield rule.number, "due_again", (f"no effect {streak.successes} times", waited)
+        if rule.number == decision.rule:
             return
-        yield rule.number, false_condition.__name__.lstrip("_"), _what_it_saw(false_condition, o)
+        if shadowing := [
+            one.number for one in paused if one.number < rule.number and rule.number in (one.shadows or ())
+        ]:
+            yield rule.number, "allowed", (f"rule {shadowing[0]} has to succeed first",)
+        elif false_condition := next((condition for condition in rule.when if not condition(o)), None):
+            yield rule.number, false_condition.__name__.lstrip("_"), _what_it_saw(false_condition, o)
 
 
 def _what_it_saw(condition: Condition, o: Observation) -> tuple[str, ...]:

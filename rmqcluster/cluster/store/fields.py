@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from rmqcluster.base.text import TEXT_LIMIT, is_node_name, printable
+from rmqcluster.cluster.core.backoff import IneffectiveAction
 from rmqcluster.cluster.core.disk import DiskHealth
 from rmqcluster.cluster.core.hosts import own_address
 from rmqcluster.cluster.core.links import LinkFault, LinkFindings
@@ -283,6 +284,7 @@ _ANNOUNCEMENT = record(
         _single_copies: "single_copies",
         each(record(OnlyCopies, {node: "node", number: "count", _short_texts: "labels"})): "only_copies",
         _plugin_data: "plugin_data",
+        each(record(IneffectiveAction, {number: "rule times", text: "name"})): "ineffective",
         lambda value: frozenset(_short_texts(value)): "whole flags operations",
     },
 )

@@ -33,6 +33,19 @@ from rmqcluster.supervisor.agent.prober import Prober
 from rmqcluster.supervisor.agent.store_worker import StoreWorker
 
 STORE_ACTIONS = get_args(actions.StoreAction)
+# These may end later than their executor, or not begin at all, so their success is counted where it is known. Those
+# that only read are expected to change nothing, and never count.
+COUNTED_ELSEWHERE = (
+    *STORE_ACTIONS,
+    actions.StartBroker,
+    actions.ArchiveData,
+    actions.JoinByCommand,
+    actions.Provision,
+    actions.Perform,
+    actions.Inspect,
+    actions.InspectFounding,
+    actions.LoadTables,
+)
 HESITATION_SECONDS = 1.0  # an observation that is older than this must not lead to a destructive action
 
 
@@ -128,8 +141,13 @@ class Executor:
                 self._journal.say(text, kind="warning", rule=decision.rule)
                 return None
             self._executors[type(act)](act, o, decision)
+            if not isinstance(act, COUNTED_ELSEWHERE):
+                self._count_success(act)
             exit_request = act if isinstance(act, actions.ExitProcess) else exit_request
         return exit_request
+
+    def _count_success(self, act: object) -> None:
+        self._memory.count_success(act, self._clock.monotonic())
 
     def _record(self, kind: str, text: str, rule: int = 0, epoch: int = 0, code: Code | None = None) -> None:
         """Add an event to the history only, because the decision that led to it is already in the log."""
@@ -198,6 +216,7 @@ class Executor:
         has_khepri = versions.has_khepri(observation.disk.flags) if act.purpose is Purpose.DATA else None
         is_committed = evidence.committed_id(observation) is not None
         self._broker.start(Boot(act.purpose, act.cluster_id, act.target, is_committed, adopting, has_khepri))
+        self._count_success(act)
         self._record("boot", decision.reason, decision.rule, act.epoch, decision.code)
 
     def _may_have_lost_name(self, observation: Observation) -> bool:
@@ -273,6 +292,7 @@ class Executor:
         def join() -> None:
             try:
                 self._commands.join(act.target)
+                self._count_success(act)
             finally:  # One that has timed out may have joined too.
                 self._memory.joined_at = self._clock.monotonic()
 
@@ -287,6 +307,7 @@ class Executor:
             if lease is None or lease != observed_lease:
                 raise CommandFailed("provisioning did not start: the lease has moved")
             self._commands.provision(act.cluster_id)
+            self._count_success(act)
             self._memory.provisioned_at = self._clock.monotonic()
             self._memory.queues = None
 
@@ -355,6 +376,7 @@ class Executor:
             self._long("confirm", self._confirm, decision, quiet=True)
             return
         directory = self._move_data_aside(observation)
+        self._count_success(act)
         self._memory.begun(act.operation.id)
         self.event("rejoin", f"{decision.reason}: {directory}", decision.rule, operation=act.operation.id)
 
@@ -438,6 +460,8 @@ class Executor:
             event = replace(event, code=Code.MOVED, values=(act.node, act.replaces))
         elif isinstance(act, actions.ReleaseLease) and act.minority:
             event = replace(event, code=Code.MINORITY)
+        if accepted:
+            self._count_success(act)
         if accepted and (counter := counted(act)):
             self._memory.count(*counter)
         if isinstance(act, actions.EndOperation | actions.StartOperation | actions.StartOver):

@@ -35,6 +35,7 @@ from rmqcluster.cluster.rules import announcement as announcing
 from rmqcluster.cluster.rules.engine import Rule, decide
 from rmqcluster.cluster.rules.failing_disk import disk_unusable
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
+from rmqcluster.cluster.status import ineffective
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.supervisor.agent.act import HESITATION_SECONDS, Executor, Parts
 from rmqcluster.supervisor.agent.conversion_watch import ConversionWatch
@@ -161,6 +162,7 @@ class Agent:
         decision = decide(self.member_rules, observation)
         may_monitor = observation.store is not None and evidence.stage(observation) is Stage.MEMBER
         monitor_decision = decide(self.monitor_rules, observation) if may_monitor else None
+        self._follow_streaks(observation, decision, monitor_decision)
         self._say_change("member", decision)
         for event in (*self._disk_news.events(observation, decision), *self._link_news.events(observation)):
             self._parts.worker.submit(event)
@@ -179,6 +181,16 @@ class Agent:
         self._trouble = self._new_trouble
         self._new_trouble = ()
         return exit_request
+
+    def _follow_streaks(self, observation: Observation, member: Decision, monitor: Decision | None) -> None:
+        """Note the attempts of both tables, and report each action that newly turns out to have no effect."""
+        reported_rules = {action.rule for action in self.memory.ineffective_actions()}
+        self.memory.follow_streaks(self.member_rules, observation, member)
+        self.memory.follow_streaks(self.monitor_rules, observation, monitor)
+        for action in self.memory.ineffective_actions():
+            if action.rule not in reported_rules:
+                text = f"{action}; it is repeated with growing pauses. DO: {ineffective.advice(observation.me)}"
+                self._executor.event("trouble", text, action.rule)
 
     def _observe(self) -> Observation:
         """Collect the newest state of the broker, the disk, Redis and the peers into one observation."""
@@ -275,6 +287,7 @@ class Agent:
         announcement = replace(
             announcing.announcement(observation, decision, self._identity, self._notes(observation), troubles),
             tls=self.tls_state(),
+            ineffective=memory.ineffective_actions(),
         )
         announcement = replace(announcement, logins=self.login_checks(), pending_version=self._pending_version)
         if copies := self._follow_copies(observation):

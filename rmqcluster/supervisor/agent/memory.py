@@ -9,11 +9,12 @@ Times are monotonic seconds. An *instance* is one run of a supervisor. A `StoreV
 
 import math
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 
 from rmqcluster.cluster.core import evidence, limping, model, renewal, upkeep
-from rmqcluster.cluster.core.actions import EndOperation
+from rmqcluster.cluster.core.actions import EndOperation, StartOperation
+from rmqcluster.cluster.core.backoff import FREE_TRIES, IneffectiveAction, RuleStreak, essence
 from rmqcluster.cluster.core.differences import stamp_wanted
 from rmqcluster.cluster.core.disk import DiskHealth, FileCheck
 from rmqcluster.cluster.core.founding_facts import BrokerContents, Founding
@@ -22,6 +23,7 @@ from rmqcluster.cluster.core.links import Aside, LinkView
 from rmqcluster.cluster.core.model import (
     BrokerPhase,
     BrokerState,
+    Decision,
     Disk,
     Observation,
     Policy,
@@ -33,12 +35,14 @@ from rmqcluster.cluster.core.operations import KINDS, By, Operation, OperationKi
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.records import BrokerFacts, Counted, Counts, Histogram, Identity
 from rmqcluster.cluster.rules.damage import diagnose
+from rmqcluster.cluster.rules.engine import Rule
 from rmqcluster.cluster.rules.failing_disk import fails_alone
 from rmqcluster.cluster.rules.founding import remembered
 from rmqcluster.cluster.rules.frozen import broker_frozen
 from rmqcluster.cluster.rules.joining import alone_until_joined
 from rmqcluster.cluster.rules.lost_disks import was_never_committed
 from rmqcluster.cluster.rules.partition import side_looks_smaller
+from rmqcluster.cluster.rules.streaks import followed
 from rmqcluster.supervisor.agent.prober import GAP_SECONDS, ProbeAnswers
 from rmqcluster.supervisor.agent.store_worker import Reading
 
@@ -82,6 +86,7 @@ class Memory:
     failed_act: str = ""  # the name of the last one that failed
     failing: Mapping[str, tuple[int, float, str]] = field(default_factory=dict)  # by action: count, last time, reason
     provision_failed_at: float | None = None
+    streaks: Mapping[int, RuleStreak] = field(default_factory=dict)  # by rule: its attempts for a cause that remains
     handled: frozenset[str] = frozenset()  # the steps of operations that this process has begun
     read_at: float | None = None  # when Redis was last read
     # The id of the current operation, and how old it already was at the last reading that lacked it. More than a moment
@@ -89,6 +94,7 @@ class Memory:
     operation_read: tuple[str, float] = ("", 0.0)
     confirmed: tuple[str, float] = ("", 0.0)  # the operation's id at the last extra reading of its record, and when
     ending: EndOperation | None = None  # the end of our last operation, which is resent until its record is gone
+    ends_accepted: int = 0  # how often Redis has accepted it
     held: tuple[Operation, float] | None = None  # the operation that this member carries out, and its deadline
     unlisted_replicas: frozenset[str] = frozenset()  # of an unfinished recovery, whose next attempt finds them listed
     queues: QueueReport | None = None  # the last queue inspection; None if there is none, or it is outdated
@@ -211,8 +217,16 @@ class Memory:
         self.roll_call_seconds = age_seconds
 
     def failed(self, act: str, now: float) -> None:
-        """Note that a long action failed, so that the rules back off."""
+        """Note that a long action failed, so that the rules back off.
+
+        If it is an operation, the request for it no longer counts as a success.
+        """
         with self._lock:
+            self.streaks = {
+                rule: streak
+                for rule, streak in self.streaks.items()
+                if not (isinstance(streak.action, StartOperation) and streak.action.kind == act)
+            }
             self.act_failed_at = now
             self.failures = self.failures + 1
             self.failed_act = act
@@ -239,6 +253,27 @@ class Memory:
                 self.act_failed_at = None
                 self.failures = 0
 
+    def count_success(self, action: object, now: float) -> None:
+        """Note that an action has reported success. If its cause remains, its rule backs off as after failures."""
+        succeeded = essence(action)
+        with self._lock:
+            self.ends_accepted += action is self.ending
+            self.streaks = {
+                rule: replace(streak, successes=streak.successes + 1, succeeded_at=now)
+                if streak.action == succeeded
+                else streak
+                for rule, streak in self.streaks.items()
+            }
+
+    def follow_streaks(self, rules: Sequence[Rule], o: Observation, decision: Decision | None) -> None:
+        """Begin, continue or end the streaks of one table's rules, before its `decision` is carried out."""
+        with self._lock:
+            self.streaks = followed(self.streaks, rules, o, decision)
+
+    def ineffective_actions(self) -> tuple[IneffectiveAction, ...]:
+        """Return the actions that keep reporting success without an effect, in the order of their rules."""
+        return tuple(streak.ineffective for _, streak in sorted(self.streaks.items()) if streak.ineffective)
+
     def tables_seen(self, now: float, booting_since: float, why_not: str) -> None:
         """Note why the booting broker's Mnesia tables were not loaded, and since when that has been the reason.
 
@@ -251,12 +286,15 @@ class Memory:
             self.tables_check = TablesCheck(why_not, now)
 
     def end_again(self, store: StoreView | None) -> EndOperation | None:
-        """Return the action that ends our last operation, if Redis still has that record and so needs it again."""
+        """Return the action that ends our last operation, if Redis still has that record and so needs it again.
+
+        If Redis has accepted it several times to no effect, the record is left to lapse, and so to a rule.
+        """
         ending = self.ending
         if ending is None or store is None:
             return None
         if store.operation is not None and store.operation.id == ending.operation.id:
-            return ending
+            return ending if self.ends_accepted < FREE_TRIES else None
         with self._lock:
             if self.ending is ending:
                 self.ending = None

@@ -156,6 +156,7 @@ class OperationRunner:
             raise
         else:
             self._memory.succeeded(operation.kind)
+            self._memory.count_success(act, self._clock.monotonic())
             if text:
                 code = Code.UNFINISHED if text is UNFINISHED else ""
                 self._end(EndOperation(operation, "done", text, rule, code), failed=False)
@@ -201,6 +202,7 @@ class OperationRunner:
         # repairs are left out here, and have a note of their own.
         if end.outcome == "failed" and not operations.KINDS[end.operation.kind].repairs:
             self._memory.failed_because(end.operation.kind, self._clock.monotonic(), end.text)
+        self._memory.ends_accepted = 0
         self._memory.ending = end
         self._submit(end)
 

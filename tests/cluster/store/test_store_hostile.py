@@ -45,6 +45,7 @@ LATER_FIELDS = (
     "whole",
     "size",
     "trouble",
+    "ineffective",
     "generation",
     "generations",
     "hosts",

@@ -10,6 +10,7 @@ from rmqcluster import __version__
 from rmqcluster.base.commands import Advice, Command
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.steps import steps
+from rmqcluster.cluster.core.backoff import IneffectiveAction
 from rmqcluster.cluster.core.records import Identity
 from rmqcluster.cluster.core.remarks import Blocker, BlockerKind, Hold, HoldKind, NoteKind, QueueNote
 from rmqcluster.cluster.rules.announcement import announcement
@@ -78,6 +79,19 @@ def test_an_announcement_passes_through_the_release_whole(release):
     assert theirs == ours
     assert theirs.held.do.parts == theirs.notes[0].do.parts == advice.parts
     assert codec.unsigned(codec.sign("key", ours, None, cookie), fields.announcement).release == __version__
+
+
+@pytest.mark.ci
+def test_the_release_reads_an_announcement_that_names_an_action_without_effect(release):
+    cookie, o = Secret("cookie"), observe(DATA)
+    plain = announcement(o, decide(MEMBER_RULES, o), Identity(A, "i"), (), "")
+    ours = replace(plain, ineffective=(IneffectiveAction(860, "provision", 3),))
+    signed = codec.sign("key", ours, None, cookie)
+
+    rewritten = releases.python(release, os.environ, "-c", REANNOUNCE, signed).strip()
+
+    assert codec.open_signed("key", signed, cookie, fields.announcement).value == ours
+    assert replace(codec.open_signed("key", rewritten, cookie, fields.announcement).value, ineffective=()) == plain
 
 
 @pytest.mark.ci
