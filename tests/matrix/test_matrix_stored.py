@@ -14,6 +14,7 @@ import pytest
 from rmqcluster import __version__
 from rmqcluster.client import Server, Servers
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
+from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.deploy.demo import tasks
 from rmqcluster.deploy.demo.state import APP_ROLE, HOST
 from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
@@ -185,9 +186,12 @@ def test_k17_its_programs_run(updated):
 @pytest.fixture
 def served(updated, sentry, tmp_path, monkeypatch):  # noqa: F811
     """Serves one of the release's examples by the commands of the release's page."""
-    pages = {"billing": updated.installed / "docs/django.md", "notes": updated.installed / "docs/fastapi.md"}
-    for page in pages.values():  # the changelog's step for an earlier spelling
-        page.write_text(page.read_text().replace("rmqcluster demo ", "rmqcluster --demo "))
+    if is_older(updated.version, "0.19.0"):
+        pages = {"billing": updated.installed / "docs/django.md", "notes": updated.installed / "docs/fastapi.md"}
+        for page in pages.values():  # the changelog's step for an earlier spelling
+            page.write_text(page.read_text().replace("rmqcluster demo ", "rmqcluster --demo "))
+    else:
+        pages = {name: updated.installed / "tests/examples" / name / "README.md" for name in ("billing", "notes")}
     monkeypatch.setattr(frameworks, "ROOT", updated.installed)
     monkeypatch.setattr(frameworks, "PAGES", pages)
     return lambda name: frameworks.served(updated.demo, name, sentry, tmp_path)

@@ -363,22 +363,28 @@ def fenced(shop):
     wait_until(lambda: member.evaluate(hooks) == before, PATIENCE_SECONDS, "the hooks are removed")
 
 
+PRINT_FENCE_AND_LOADING = """
+from rmqcluster.broker.node import broker_code
+print(broker_code.MODULES.renamed("rmqcluster_fence"), broker_code.call("rmqcluster_conversion", "survey", 0, 0))
+"""
+
+
 def test_the_fence_of_the_previous_release_is_taken_over(member, shop, tmp_path):
     """Its gate keeps running its own code, and suspends a queue that dead-letters for this release's steps."""
     shop.fill("orders", 20)
     shop.fill(
         "late", 1, {"x-message-ttl": 600_000, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "orders"}
     )
-    load = "from rmqcluster.broker.node import broker_code as c; print(c.call('rmqcluster_conversion', 'survey', 0, 0))"
-    loading = releases.python(releases.unpack(releases.PREVIOUS, tmp_path), os.environ, "-c", load)
+    release = releases.unpack(releases.PREVIOUS, tmp_path)
+    its_fence, loading = releases.python(release, os.environ, "-c", PRINT_FENCE_AND_LOADING).split(maxsplit=1)
     member.evaluate(loading.strip().removesuffix("."))
-    member.evaluate(f"""'rmqcluster_fence':raise_gate(#{{vhost => <<"{shop.vhost}">>, wave => []}})""")
+    member.evaluate(f"""'{its_fence}':raise_gate(#{{vhost => <<"{shop.vhost}">>, wave => []}})""")
     gate = member.evaluate("whereis(rmqcluster_gate)")
     member.steps("").is_mandated()  # loads this release's modules
     late = f'amqqueue:get_pid(hd(rmqcluster_queues:lookup(rabbit_misc:r(<<"{shop.vhost}">>, queue, <<"late">>))))'
 
     parked_in = member.evaluate(f"rmqcluster_fence:hold([{late}]), process_info({late}, current_function)")
-    assert parked_in == "{current_function,{rmqcluster_fence,parked,2}}"
+    assert parked_in == f"{{current_function,{{{its_fence},parked,2}}}}"
     assert member.evaluate("rmqcluster_fence:hold([]), whereis(rmqcluster_gate)") == gate
     succeeded(shop.convert("orders", "--yes"))
     assert member.evaluate("whereis(rmqcluster_gate)") == "undefined"
