@@ -8,6 +8,7 @@ import hashlib
 import hmac
 import secrets
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
 from rmqcluster.base.config.derived import keyed_hash
@@ -18,6 +19,14 @@ from rmqcluster.base.config.settings import Secret, Settings
 # The account must not be a `policymaker`, or its password could delete queues by a policy like {"expires": 500}.
 MONITOR_TAGS = ("monitoring",)
 HASHING_ALGORITHM = "rabbit_password_hashing_sha256"
+# RabbitMQ's algorithms that hash the salt and the password once, with their names in `hashlib`.
+_DIGESTS = {
+    HASHING_ALGORITHM: "sha256",
+    "rabbit_password_hashing_sha512": "sha512",
+    "rabbit_password_hashing_md5": "md5",
+}
+_PBKDF2 = "rabbit_password_hashing_pbkdf2_sha256"
+_PBKDF2_ROUNDS = 600_000
 
 
 def monitor_password(cookie: Secret) -> Secret:
@@ -48,8 +57,23 @@ def password_hash(password: Secret, salt: bytes | None = None) -> str:
     return base64.b64encode(salt + hashlib.sha256(salt + password.value.encode()).digest()).decode()
 
 
-def has_password(user: Mapping[str, Any], password: Secret) -> bool:
-    """Tell whether the stored hash in a user's definition is that of `password`. Its first four bytes are the salt."""
-    stored = user.get("password_hash") or ""
-    has_our_algorithm = user.get("hashing_algorithm") == HASHING_ALGORITHM
-    return has_our_algorithm and password_hash(password, base64.b64decode(stored)[:4]) == stored
+def has_password(user: Mapping[str, Any], password: Secret) -> bool | None:
+    """Tell whether the stored hash in a user's definition is that of `password`, whatever its salt.
+
+    Returns None if the hash is of an algorithm that RabbitMQ does not ship.
+    """
+    stored = base64.b64decode(user.get("password_hash") or "")
+    algorithm = user.get("hashing_algorithm")
+    if not stored:
+        return False
+    if algorithm == _PBKDF2:
+        return stored[16:] == _stretched(password.value.encode(), stored[:16])
+    if algorithm in _DIGESTS:
+        salted = stored[:4] + password.value.encode()
+        return stored[4:] == hashlib.new(_DIGESTS[algorithm], salted, usedforsecurity=False).digest()
+    return None
+
+
+@lru_cache(maxsize=256)  # It is slow by design, and the lease holder compares the same accounts again and again.
+def _stretched(password: bytes, salt: bytes) -> bytes:
+    return hashlib.pbkdf2_hmac("sha256", password, salt, _PBKDF2_ROUNDS)

@@ -7,7 +7,6 @@ comes back, with its vhost if necessary, as does the algorithm of a password's h
 count as edited. Rows are matched by their *key* (`rows.key`).
 """
 
-import base64
 import json
 from collections import Counter
 from collections.abc import Iterator, Mapping, Set
@@ -19,7 +18,7 @@ from typing import Any
 from rmqcluster.base.config.policy import MONITOR_USER
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.text import printable
-from rmqcluster.broker.account import HASHING_ALGORITHM, password_hash
+from rmqcluster.broker.account import has_password
 from rmqcluster.broker.definitions import hashing, policy_copies, rows, task_rows
 from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE
@@ -441,9 +440,8 @@ def _account_changes(template: RowDifference, live_row: Row) -> str:
 
 def _has_same_password(template: RowDifference, live_row: Row) -> bool:
     row = template.row
-    stored_hash = str(live_row.get("password_hash") or "")
-    if "password" in row and live_row.get("hashing_algorithm") == HASHING_ALGORITHM:
-        return password_hash(Secret(str(row["password"])), base64.b64decode(stored_hash)[:4]) == stored_hash
+    if "password" in row and (is_same := has_password(live_row, Secret(str(row["password"])))) is not None:
+        return is_same
     if "password" in row or PASSWORD_DIGEST in row:
         return template.cause is not Cause.EDIT  # The hashes cannot be compared, so go by the history.
     return _has_same_secret("users", row, live_row)
