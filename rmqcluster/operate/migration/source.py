@@ -211,20 +211,24 @@ class SourceBroker:
 
     def has_admitted(self, user: str, queues: Mapping[str, Collection[str]]) -> bool:
         """Tell whether the user already has exactly the permissions that `admit` would give for these queues."""
-        rights = self.rights_of(user)
-        return all(
-            forwarder_rights(self.version, names).items() <= rights.get(vhost, {}).items()
-            for vhost, names in queues.items()
-        )
+        return not self._differing_rights(user, queues)
 
     def admit(self, user: str, password: Secret, queues: Mapping[str, Collection[str]]) -> None:
         """Create or update the forwarder's account, with the permissions to forward these queues of each vhost."""
         account = {"password_hash": password_hash(password), "hashing_algorithm": HASHING_ALGORITHM, "tags": ""}
         with self._explained():
             self._client.send("PUT", self.address.prefix + api_path("users", user), account)
-            for vhost, names in queues.items():
-                rights = forwarder_rights(self.version, names)
+        for vhost, rights in self._differing_rights(user, queues).items():
+            with self._explained():
                 self._client.send("PUT", self.address.prefix + api_path("permissions", vhost, user), rights)
+
+    def _differing_rights(self, user: str, queues: Mapping[str, Collection[str]]) -> dict[str, dict[str, str]]:
+        """Return the permissions that the user needs to forward these queues, for each vhost where it has others."""
+        present = self.rights_of(user)
+        needed = {vhost: forwarder_rights(self.version, names) for vhost, names in queues.items()}
+        return {
+            vhost: rights for vhost, rights in needed.items() if not rights.items() <= present.get(vhost, {}).items()
+        }
 
     def dismiss(self, user: str, vhosts: Sequence[str] | None = None) -> None:
         """Remove the user's permissions in these vhosts or, if `vhosts` is None, delete the user. Safe to repeat."""
