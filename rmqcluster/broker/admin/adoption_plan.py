@@ -12,6 +12,7 @@ from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.broker.account import MONITOR_USER, has_password, monitor_password
 from rmqcluster.broker.admin import adoption_effects
 from rmqcluster.broker.definitions.desired import document
+from rmqcluster.broker.definitions.disconnections import disconnections
 from rmqcluster.broker.definitions.reading import Definitions, identity
 from rmqcluster.broker.node.existing import ExistingCluster
 from rmqcluster.cluster.core.queues import facts
@@ -79,6 +80,7 @@ def compare(found: ExistingCluster, intended: Intended) -> list[PlanItem]:
         *_copies(found),
         *_accounts(found.definitions.get("users", ()), wanted["users"], intended.settings),
         *_topology(found.definitions, wanted),
+        *_connections(found.definitions, wanted, intended.version),
         *(PlanItem(CONSENT, *effect) for effect in adoption_effects.of_import(found, wanted)),
         *_replicas(found.queues, intended.settings.policy.replicas),
     ]
@@ -174,6 +176,13 @@ def _topology(existing: Row, wanted: Row) -> Iterator[PlanItem]:
                 # The value of a parameter may hold a password, as a shovel's does.
                 detail = "its value is replaced" if "value" in row else "; ".join(changes)
                 yield PlanItem(CONSENT, section, "change", name, detail)
+
+
+def _connections(existing: Row, wanted: Row, version: str | None) -> Iterator[PlanItem]:
+    """Yield the accounts whose connections RabbitMQ would close during the import."""
+    for account, vhost in disconnections(version, existing, wanted):
+        detail = "RabbitMQ closes them, because the account's permissions in this virtual host change"
+        yield PlanItem(CONSENT, "connections", "delete", f"{vhost} {account}", detail)
 
 
 def _metadata(vhost: Row) -> Row:

@@ -1,4 +1,4 @@
-"""Ends the access that an old password or a removed account still has.
+"""Ends the access that an old password or a removed account still has, and tells a plan who is disconnected.
 
 RabbitMQ checks a password only when a client connects, so open connections have to be closed as well.
 """
@@ -7,12 +7,14 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+from rmqcluster.base.amounts import quantity
 from rmqcluster.base.config.policy import MONITOR_USER
 from rmqcluster.base.config.settings import Rights
 from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.admin.definitions_comparison import Compared
 from rmqcluster.broker.definitions import rows
-from rmqcluster.broker.definitions.comparison import Action, RowDifference
+from rmqcluster.broker.definitions.comparison import Action, Cause, RowDifference
+from rmqcluster.broker.definitions.disconnections import Disconnection, disconnections
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.rows import SEALED, Row
 from rmqcluster.broker.erlang import as_json
@@ -40,7 +42,7 @@ def expressions(comparison: Compared, changes: Sequence[RowDifference]) -> Itera
 
 
 def warnings(comparison: Compared, evaluate: Callable[[str], Any], *, removes: bool) -> Iterator[str]:
-    """Yield a line for each account whose connections may be closed, which lists them.
+    """Yield a line for each account whose connections rmqcluster or RabbitMQ may close, which lists them.
 
     `evaluate` asks a broker, and `removes` says that leftovers are to be removed.
     """
@@ -54,12 +56,33 @@ def warnings(comparison: Compared, evaluate: Callable[[str], Any], *, removes: b
         for difference in comparison.differences
         if difference.action is Action.DISABLE
     }
+    closures = [(account, f"account {account} {outcome} its connections") for account, outcome in outcomes.items()]
+    by_permissions = _by_permissions(comparison, removes=removes)
+    accounts = sorted({*outcomes, *(disconnection.account for disconnection in by_permissions)})
     connections = defaultdict(list)
-    for account, name in evaluate(_REVOCATION.call("connections_of", as_json(list(outcomes)))) if outcomes else ():
+    for account, name in evaluate(_REVOCATION.call("connections_of", as_json(accounts))) if accounts else ():
         connections[account].append(str(name))
-    for account, names in connections.items():
-        shown = listed(tuple(sorted(names)), CONNECTIONS_SHOWN)
-        yield printable(f"account {account} {outcomes[account]} its connections: {shown}", 1000)
+    for disconnection, condition in by_permissions.items():
+        count = quantity(len(connections[disconnection.account]), "connection")
+        closures.append((disconnection.account, f"{condition}{disconnection}. In all virtual hosts, it has {count}"))
+    for account, closure in closures:
+        if names := connections[account]:
+            yield printable(f"{closure}: {listed(tuple(sorted(names)), CONNECTIONS_SHOWN)}", 1000)
+
+
+def _by_permissions(comparison: Compared, *, removes: bool) -> dict[Disconnection, str]:
+    """Return whom RabbitMQ disconnects, each with the words for the condition on which that depends, if any."""
+
+    def agreeing_to(*causes: Cause) -> list[Disconnection]:
+        imported: dict[str, list[Row]] = defaultdict(list)
+        removed: dict[str, list[Row]] = defaultdict(list)
+        agreed = {difference.key for difference in comparison.differences if difference.cause in causes}
+        for change in comparison.changes(agreed):
+            (removed if change.action is Action.REMOVE else imported)[change.section].append(change.row)
+        return disconnections(comparison.broker.version, comparison.broker.definitions, imported, removed)
+
+    certain = agreeing_to(Cause.LEFTOVER) if removes else agreeing_to()
+    return dict.fromkeys(agreeing_to(Cause.DRIFT), "if the drift is corrected, ") | dict.fromkeys(certain, "")
 
 
 def _with_new_password(comparison: Compared, changes: Sequence[RowDifference]) -> Iterator[Row]:

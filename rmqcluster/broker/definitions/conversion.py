@@ -62,6 +62,7 @@ class ConcernKind(StrEnum):
     QUEUE_LIMIT = "queue_limit"
     # About a migration
     CLASH = "clash"
+    DISCONNECTION = "disconnection"
     # About the cluster
     VERSION = "version"
     MEMBER = "member"

@@ -16,12 +16,14 @@ from rmqcluster.base.config.applications import received
 from rmqcluster.base.text import Say
 from rmqcluster.broker.definitions import reading
 from rmqcluster.broker.definitions.applied import DefinitionsSource
+from rmqcluster.broker.definitions.disconnections import closes_connections
 from rmqcluster.cli.maintain.operation_commands import Mode, operation_options, outcome_printout, request_operation
 from rmqcluster.cli.runner import OptionalChange, Printout, Proposal, Question, carry_out, render
 from rmqcluster.cli.session import Session
 from rmqcluster.cli.terminal import warn
 from rmqcluster.cluster.control.plans import Plan
 from rmqcluster.cluster.control.request import OperationRequest
+from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.remarks import NoteKind
 from rmqcluster.deploy.demo import state
@@ -87,7 +89,11 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
     view = session.store.snapshot()
     leftovers = [note.what for note in read_status(session).queue_notes if note.kind is NoteKind.LEFTOVERS]
     if prune:
-        consequences = (*leftovers, "They are REMOVED; queues only if they are empty and have no consumers.")
+        consequences = (
+            *leftovers,
+            "They are REMOVED; queues only if they are empty and have no consumers.",
+            _who_is_disconnected(view),
+        )
         prune_plan = Plan(
             OperationRequest(OperationKind.PRUNE), None, consequences, is_so="" if leftovers else NO_LEFTOVERS
         )
@@ -127,6 +133,14 @@ def provision(session: Session, mode: Mode, prune: bool, **options: object) -> i
         only_result_on_stdout=True,
     )
     return carry_out(proposal, mode)
+
+
+def _who_is_disconnected(view: StoreView) -> str:
+    """Say which connections the removal of leftovers closes, on the members' versions of RabbitMQ."""
+    sentence = "An account that is removed loses its connections."
+    if any(closes_connections(announcement.version) for announcement in view.announcements.values()):
+        sentence += " One whose permissions in a virtual host are removed loses its connections there."
+    return sentence
 
 
 def _plan_text(plan: DefinitionsPlan, *, is_drift_agreed: bool) -> str:

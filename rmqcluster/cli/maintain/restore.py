@@ -279,7 +279,7 @@ def _question(source: RestoreSource, planned: RestorePlan, typed: RestoreOptions
     if planned.overwrites:
         return "This overwrites data. Continue?"
     if planned.may_harm:
-        return "This affects queues that are in use, as noted above. Continue?"
+        return "This may affect running applications, as noted above. Continue?"
     if _occupied(planned) and not typed.adds and not (planned.messages and planned.messages.continues):
         return "The messages go behind those that have arrived since. Continue?"
     return f"Restore from {source.name}?" if source.asks else ""

@@ -13,8 +13,9 @@ from enum import StrEnum
 from rmqcluster.base.commands import with_names
 from rmqcluster.broker.admin.policy_effects import LowerLimit, PolicyName, lower_limits, other_changes, queue_limits
 from rmqcluster.broker.argument_types import EXACT, is_ambiguous
+from rmqcluster.broker.definitions.disconnections import disconnections
 from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing, routing, sorts_destinations, unknown_plugins
-from rmqcluster.broker.definitions.rows import essence, in_words
+from rmqcluster.broker.definitions.rows import SECTIONS, essence, in_words
 from rmqcluster.operate.backup import rings
 from rmqcluster.operate.backup.contents import Inventory, QueueName, Row, WaitingMessages
 from rmqcluster.operate.backup.differences import WRITTEN, Deviation, Effect
@@ -34,6 +35,7 @@ class ConsequenceKind(StrEnum):
     QUEUE_LIMIT = "max_queues"
     SHOVEL = "shovel"
     FEDERATION = "federation"
+    DISCONNECTION = "disconnection"
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +105,7 @@ def of_restore(
         *_of_exchanges(saved, running, _written(deviations, "bindings")),
         *_held_by_exchanges(_written(deviations, "exchanges")),
         *_of_vhosts(running, deviations),
+        *_of_permissions(running, deviations),
         *_of_shovels(running, _written(deviations, "parameters")),
         *_of_federation(saved, running),
     ]
@@ -261,6 +264,13 @@ def _of_vhosts(running: Inventory, deviations: Sequence[Deviation]) -> Iterator[
                 f"and it will have {len(queue_types[vhost])}: no more can be made"
             )
             yield Consequence(ConsequenceKind.QUEUE_LIMIT, vhost, text)
+
+
+def _of_permissions(running: Inventory, deviations: Sequence[Deviation]) -> Iterator[Consequence]:
+    """Yield the accounts that RabbitMQ disconnects because their permissions are restored."""
+    written = {section: _written(deviations, section) for section in SECTIONS}
+    for disconnection in disconnections(running.version, running.definitions, written):
+        yield Consequence(ConsequenceKind.DISCONNECTION, disconnection.vhost, str(disconnection), asks=True)
 
 
 def _of_shovels(running: Inventory, parameters: Iterable[Row]) -> Iterator[Consequence]:

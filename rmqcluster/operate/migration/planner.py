@@ -14,6 +14,7 @@ from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions import exchange_types, rows
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.desired import PARAMETER
+from rmqcluster.broker.definitions.disconnections import disconnections
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.policy_resolver import policy_rule
 from rmqcluster.broker.definitions.reading import BUILT_IN, lacking_plugin
@@ -94,6 +95,10 @@ def decide(
             *planner.caveats,
             *(concern for queue_plan in queue_plans for concern in queue_plan.caveats),
             *planner.notes(queues),
+            *(
+                Concern(ConcernKind.DISCONNECTION, f"in this cluster, {disconnection}")
+                for disconnection in disconnections(target.cluster.version, target.definitions, additions)
+            ),
         ),
         refusals=(
             *planner.refusals,

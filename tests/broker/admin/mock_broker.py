@@ -30,6 +30,7 @@ class Broker:
     messages: dict = field(default_factory=dict)  # by queue; None if it does not answer
     renewals: int = 0  # of the process that lifts the delivery limit
     closed: list = field(default_factory=list)  # the accounts whose connections were closed, with the delay in seconds
+    version: str = "4.2.5"
 
     def __post_init__(self):
         self.put("users", name="guest")
@@ -69,7 +70,7 @@ class Broker:
             names = json.loads(base64.b64decode(re.findall(r'decode\(<<"(.*?)">>', expression)[-1]))
             counts = (self.messages.get(name, 0) for _, name in names)
             return [None if count is None else {"messages": count, "limited": count} for count in counts]
-        return json.loads(json.dumps({"version": "4.2.5", **{section: self.of(section) for section in SECTIONS}}))
+        return json.loads(json.dumps({"version": self.version, **{section: self.of(section) for section in SECTIONS}}))
 
     def eval_json(self, expression, **_):
         """Disable an account, close connections, or remove the rows that are the expression's last argument."""

@@ -61,6 +61,14 @@ def test_what_an_import_overwrites_is_listed_without_its_secrets():
     }
 
 
+@pytest.mark.parametrize(("version", "closed"), [("4.3.8", []), ("4.3.9", ["delete connections / scheduler"])])
+def test_accounts_that_the_import_disconnects(version, closed):
+    monitor, scheduler = ALIKE.definitions["permissions"]
+    definitions = {**ALIKE.definitions, "permissions": [monitor, {**scheduler, "read": ".*"}]}
+    found = listed(replace(INTENDED, version=version), definitions=definitions)
+    assert [name for name in found if "connections" in name] == closed
+
+
 def test_queues_that_a_restart_interrupts():
     classic = [queue(name, B, (), kind=QueueKind.CLASSIC, durable=name != "t") for name in ("one", "mirrored", "t")]
     single = queue("single", members={A}, declared_target=1)

@@ -1,10 +1,13 @@
 """Which connections a new password closes, and how a removed account is disabled."""
 
+import base64
+import hashlib
 from dataclasses import replace
 
 import pytest
 
 from rmqcluster.base.config.settings import Account, Rights, Secret
+from rmqcluster.broker.account import has_password
 from rmqcluster.broker.admin import revocation
 from rmqcluster.broker.admin.definitions_comparison import compared, read_live
 from rmqcluster.broker.admin.provision import Provisioner
@@ -97,3 +100,89 @@ def test_the_plan_lists_the_connections(broker, accounts, fate):
     [line] = revocation.warnings(comparison, lambda _: [["blog", "10.0.0.7:4711 -> 10.0.0.1:5672"]], removes=False)
     assert fate in line
     assert line.endswith("its connections: 10.0.0.7:4711 -> 10.0.0.1:5672")
+
+
+def store_password(broker, password, algorithm):
+    """As `rabbitmqctl change_password` does under another `password_hashing_module`."""
+    if algorithm == "pbkdf2_sha256":
+        stored = b"sixteen bytes!!!" + hashlib.pbkdf2_hmac("sha256", password, b"sixteen bytes!!!", 600_000)
+    else:
+        stored = b"salt" + hashlib.new(algorithm, b"salt" + password).digest()
+    broker.get("users", name="blog").update(
+        password_hash=base64.b64encode(stored).decode(), hashing_algorithm=f"rabbit_password_hashing_{algorithm}"
+    )
+
+
+@pytest.mark.parametrize("algorithm", ["sha256", "sha512", "md5", pytest.param("pbkdf2_sha256", marks=pytest.mark.ci)])
+def test_the_same_password_under_another_salt_or_algorithm_is_no_difference(broker, algorithm):
+    store_password(broker, b"first", algorithm)
+    stored = dict(broker.get("users", name="blog"))
+    provision(broker, WORKER, BLOG, cookie=Secret("another cookie"))
+    assert broker.get("users", name="blog") == stored
+    assert broker.closed == []
+
+
+@pytest.mark.parametrize("algorithm", ["sha256", "sha512", "md5", pytest.param("pbkdf2_sha256", marks=pytest.mark.ci)])
+def test_another_password_is_drift_under_any_algorithm(broker, algorithm):
+    store_password(broker, b"set by hand", algorithm)
+    assert provision(broker, WORKER, BLOG).queues().drift == ("account blog",)
+
+
+def test_a_new_password_replaces_a_hash_that_cannot_be_checked(broker):
+    store_password(broker, b"first", "sha384")
+    provision(broker, WORKER, NEW_BLOG)
+    assert has_password(broker.get("users", name="blog"), NEW_BLOG.password)
+    assert broker.closed == [("blog", 0)]
+
+
+READER = {"user": "reader", "vhost": "/fog", "configure": "", "write": "", "read": "^a"}
+CLOSES = (
+    "the permissions of account reader in /fog change, so RabbitMQ closes its connections there. "
+    "In all virtual hosts, it has 2 connections: first, second"
+)
+
+
+def with_reader(*permissions, **sections):
+    users = [{"name": "reader", "password": "secret", "tags": []}]
+    return {**DEFINITIONS, "users": users, "permissions": list(permissions), **sections}
+
+
+@pytest.fixture
+def closing_broker():
+    """A broker of a version that closes connections when permissions change."""
+    made = Broker(version="4.4.2")
+    Provisioner(SETTINGS, with_reader(READER), made).provision("c1")
+    return made
+
+
+def planned(broker, definitions, *, removes=False, connections=(("reader", "first"), ("reader", "second"))):
+    comparison = compared(read_live(broker), DefinitionsSource(definitions), SETTINGS, lambda given: given)
+    return list(revocation.warnings(comparison, lambda _: connections, removes=removes))
+
+
+def test_the_plan_names_an_account_whose_permissions_are_edited(closing_broker):
+    edited = with_reader(READER | {"read": ".*"})
+    assert planned(closing_broker, edited) == [CLOSES]
+    assert planned(closing_broker, edited, connections=()) == []
+    assert planned(closing_broker, with_reader(READER)) == []
+    closing_broker.version = "4.4.1"
+    assert planned(closing_broker, edited) == []
+
+
+def test_the_plan_says_that_drifted_permissions_disconnect_only_if_corrected(closing_broker):
+    closing_broker.put("permissions", **READER | {"read": ".*"})
+    assert planned(closing_broker, with_reader(READER)) == [f"if the drift is corrected, {CLOSES}"]
+
+
+def test_leftover_permissions_disconnect_only_if_they_are_removed(closing_broker):
+    assert planned(closing_broker, with_reader()) == []
+    assert planned(closing_broker, with_reader(), removes=True) == [CLOSES]
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+def test_a_provisioning_sends_no_account_or_permission_that_is_unchanged(closing_broker, has_record):
+    if not has_record:  # Every row then counts as edited.
+        closing_broker.drop("global_parameters", name="rmqcluster")
+    policy = {"vhost": "/fog", "name": "short", "pattern": "^none$", "definition": {"max-length": 5}}
+    Provisioner(SETTINGS, with_reader(READER, policies=[policy]), closing_broker).provision("c1")
+    assert (closing_broker.imported, closing_broker.closed) == (["policy /fog short"], [])

@@ -66,6 +66,17 @@ def test_a_plan_is_one_document_and_changes_nothing(bench, run, monkeypatch, sce
     assert not bench.raw.exists(OPERATION_KEY)
 
 
+@pytest.mark.parametrize(("version", "closes"), [("4.3.8", False), ("4.3.9", True)])
+def test_the_plan_of_a_prune_says_whether_removed_permissions_disconnect(bench, run, version, closes):
+    bench.form()
+    note = "1 leftover of an earlier configuration: account worker9 DO: rmqcluster provision --prune"
+    for node in NODES:
+        bench.write_heartbeat(node, version=version, notes=(note,))
+    _, text, _ = run("provision", "--prune", "--plan")
+    assert "An account that is removed loses its connections." in text
+    assert ("whose permissions in a virtual host are removed" in text) is closes
+
+
 @pytest.mark.parametrize(
     ("is_due", "options", "answers", "corrections"),
     [

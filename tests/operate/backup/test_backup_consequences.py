@@ -255,3 +255,26 @@ def test_an_md5_hash_is_restored_as_one(digits, algorithm):
     account = user("old", "") | {"password_hash": digits, "hashing_algorithm": "rabbit_password_hashing_sha256"}
     [restored] = deviations(cluster(users=[account]), cluster())
     assert restored.row["hashing_algorithm"] == f"rabbit_password_hashing_{algorithm}"
+
+
+READS_ALL = {"user": "a", "vhost": "/fog", "configure": "", "write": "", "read": ".*"}
+TOPIC = {"user": "a", "vhost": "/fog", "exchange": "amq.topic", "write": "", "read": "^a"}
+
+
+@pytest.mark.parametrize(
+    ("version", "saved", "is_disconnected"),
+    [
+        ("4.4.2", {"permissions": [READS_ALL | {"read": "^a"}]}, True),
+        ("4.4.2", {"permissions": [READS_ALL], "topic_permissions": [TOPIC]}, True),
+        ("4.4.2", {"permissions": [READS_ALL], "users": [user("a", "another")]}, False),
+        ("4.4.1", {"permissions": [READS_ALL | {"read": "^a"}]}, False),
+    ],
+)
+def test_a_restore_asks_before_it_disconnects_an_account(version, saved, is_disconnected):
+    running = cluster(rabbitmq_version=version, permissions=[READS_ALL])
+    assert planned(cluster(**saved), running) == ([], [("disconnection", (), True)] * is_disconnected)
+
+
+def test_a_configured_account_keeps_its_permissions_and_so_its_connections():
+    running = replace(cluster(rabbitmq_version="4.4.2", permissions=[READS_ALL]), accounts=frozenset({"a"}))
+    assert planned(cluster(permissions=[READS_ALL | {"read": "^a"}]), running) == ([], [])

@@ -185,6 +185,23 @@ def test_a_change_at_the_source_is_copied_unless_there_was_one_here(there, here,
     assert not again.left_out
 
 
+@pytest.mark.parametrize(
+    ("version", "read", "is_named"), [("4.3.9", "^work$", True), ("4.3.9", ".*", False), ("4.3.8", "^work$", False)]
+)
+def test_the_plan_names_who_is_disconnected_by_permissions_that_follow_the_source(version, read, is_named):
+    first = plan(queue("work"), version=version)
+    begun = Migration("", (), "", vhosts=first.routes, copied=first.copied)
+    permissions = [permission("ada") | {"read": read}]
+
+    again = plan(queue("work"), permissions=permissions, here=first.additions, begun=begun, version=version)
+
+    assert again.additions["permissions"] == ([] if read == ".*" else permissions)
+    assert ["account ada in shop" in one.what for one in again.caveats if one.kind == "disconnection"] == [
+        True
+    ] * is_named
+    assert not any(one.kind == "disconnection" for one in first.caveats)
+
+
 def test_this_cluster_is_no_source():
     def record(cluster_id):
         return [{"name": "rmqcluster", "value": {"cluster_id": cluster_id}}]
