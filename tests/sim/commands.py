@@ -18,7 +18,7 @@ from rmqcluster.cluster.core.queues.facts import Move, QueueKind, QueueReport
 from rmqcluster.cluster.core.queues.parts import DownPart
 from rmqcluster.cluster.core.repairs import Diagnosis
 from rmqcluster.errors import CommandFailed
-from tests.sim.brokers import Cluster
+from tests.sim.brokers import Cluster, SimBroker
 from tests.sim.kernel import Crash, Fiber
 from tests.sim.link_checks import is_aside
 
@@ -263,6 +263,8 @@ class SimCommands:
         cluster, queues = self._cluster(), self._world.queues
         me = self._process.broker.disk.db
         assert me is not None
+        if any(b.name == node and self._boots_or_stops(b) for b in self._world.brokers()):
+            raise CommandFailed(f"the broker of {node} is still booting or stopping (simulated)")
         if any(b.name == node and b.loaded and b.disk.db is cluster.members.get(node) for b in self._world.brokers()):
             raise CommandFailed(f"{node} runs (simulated)")
         if not me.is_member or not self._world.has_majority(me, self._process.node):
@@ -276,6 +278,12 @@ class SimCommands:
                 left.append(queue.name)
         if left:
             raise CommandFailed(f"{node} is still listed by {', '.join(left)} (simulated)")
+
+    def _boots_or_stops(self, broker: SimBroker) -> bool:
+        """RabbitMQ refuses to forget such a node from 4.3.8 on, whatever disk it has. `Replicas.forget` always does."""
+        is_booting = broker.phase is BrokerPhase.STARTING and not (broker.stands or broker.is_paused)
+        answers = not broker.silent and self._world.reachable(broker.name, self._process.node)
+        return answers and (is_booting or broker.phase is BrokerPhase.STOPPING)
 
     def _grow(self) -> None:
         fewest, progress_at = None, self._world.kernel.now

@@ -15,7 +15,7 @@ from typing import Protocol, TypeVar
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import listed
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
 from rmqcluster.broker.replicas import broker_parts, disks, federation, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
 from rmqcluster.cluster.core.queues import churn, facts, growth
@@ -42,6 +42,9 @@ GROWN_AT_ONCE = 25
 TAKEN_AT_ONCE = 50  # the most replicas that are added, and the most that are removed, between two inspections
 _POLL_SECONDS = 0.5
 _LISTERS_NAMED = 8
+_BOOT_STATE_MILLISECONDS = 3000
+# RabbitMQ's boot states between `stopped` and `ready`, and what a broker does in each.
+_IN_TRANSITION = {"booting": "booting", "core_started": "booting", "stopping": "stopping"}
 # How long `grow` waits for any progress. On 4.3, replicas that are catching up delay the next ones.
 _PROGRESS_SECONDS = 20.0
 
@@ -305,11 +308,15 @@ class Replicas:
         command_error = ""
         first_report = self.queues()
         if node in first_report.members:
+            self._check_at_rest(node)
             self._remove_stopped_replicas(first_report, node)
             try:
                 self._tools.run("rabbitmqctl", "forget_cluster_node", node, deadline_seconds=FORGET_COMMAND_SECONDS)
             except CommandFailed as error:
-                if error.timed_out or node in self.queues().members:
+                if error.timed_out:
+                    raise
+                if node in self.queues().members:
+                    self._check_at_rest(node)  # It may have begun to boot meanwhile.
                     raise
                 command_error = f" ({error})"  # The node is removed, and what the command could not do is done below.
 
@@ -333,6 +340,22 @@ class Replicas:
         """Delete these queues, none of whose replicas is left. The caller must have the operator's consent."""
         for chunk in _chunks([[queue.vhost, queue.name] for queue in queues], NAMES_AT_ONCE):
             self._tools.eval_json(json_call(_DELETE_QUEUES, as_json(chunk)), deadline_seconds=SHRINK_SECONDS)
+
+    def _check_at_rest(self, node: str) -> None:
+        """Raise CommandFailed if the broker of `node` is booting or stopping.
+
+        From 4.3.8 and 4.4.1 on, RabbitMQ refuses to forget it then, so it must not lose its replicas first. Only a
+        connected node is asked, because a silent host would take seconds.
+        """
+        name = f"binary_to_atom({as_json(node)}, utf8)"
+        asked = f"rpc:call({name}, rabbit_boot_state, get, [], {_BOOT_STATE_MILLISECONDS})"
+        expression = json_answer(f"[State || lists:member({name}, nodes()), State <- [{asked}], is_atom(State)]")
+        match self._tools.read_json(expression, deadline_seconds=inspection.DEADLINE_SECONDS):
+            case [str(state)] if state in _IN_TRANSITION:
+                raise CommandFailed(
+                    f"the broker of {node} is still {_IN_TRANSITION[state]}, so it stays a member. "
+                    "To remove it, stop that member, wait until its broker has exited, and try again"
+                )
 
     def _remove_stopped_replicas(self, report: QueueReport, node: str) -> None:
         """Remove the replicas that working quorum queues have on `node`, many at a time, unless that member runs.

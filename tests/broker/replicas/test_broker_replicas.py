@@ -196,6 +196,49 @@ def test_forget_goes_no_further_once_the_member_has_returned() -> None:
     assert (tools.done, tools.members) == (["shrink"], {A, B, C})
 
 
+@dataclass
+class WithBootState(Tools):
+    """B's broker is connected. As from RabbitMQ 4.3.8 on, it is forgotten only in the boot state `stopped`."""
+
+    states: list[str] = field(default_factory=list)  # one for each question; the last one lasts
+
+    def run(self, tool: str, *arguments: str, deadline_seconds: float) -> str:
+        if self.states[0] != "stopped":
+            raise CommandFailed("rabbitmqctl failed (exit 75)")
+        return super().run(tool, *arguments, deadline_seconds=deadline_seconds)
+
+    def read_json(self, expression: str, *, deadline_seconds: float) -> object:
+        if expression != inspection.EXPRESSION and "rabbit_boot_state, get" in expression:
+            return [self.states.pop(0) if len(self.states) > 1 else self.states[0]]
+        return self.eval_json(expression, deadline_seconds=deadline_seconds)
+
+
+@pytest.mark.parametrize(
+    ("state", "words"), [("booting", "booting"), ("core_started", "booting"), ("stopping", "stopping")]
+)
+def test_forget_takes_no_replica_from_a_member_that_boots_or_stops(state: str, words: str) -> None:
+    tools = WithBootState(replicas={A, B, C}, running={A, C}, states=[state])
+
+    with pytest.raises(CommandFailed, match=f"rabbit@b is still {words}, so it stays a member. To remove it, stop"):
+        acts(tools).forget(B)
+    assert (tools.done, tools.members) == ([], {A, B, C})
+
+
+def test_forget_names_a_boot_that_began_meanwhile() -> None:
+    tools = WithBootState(replicas={A, B, C}, running={A, C}, states=["stopped", "booting"])
+
+    with pytest.raises(CommandFailed, match="rabbit@b is still booting"):
+        acts(tools).forget(B)
+
+
+def test_forget_removes_a_member_whose_application_is_stopped() -> None:
+    """A member that retires is in that state."""
+    tools = WithBootState(replicas={A, B, C}, running={A, C}, states=["stopped"])
+    acts(tools).forget(B)
+
+    assert tools.members == {A, C}
+
+
 def test_a_drain_that_fails_reconnects_the_federation_links() -> None:
     tools = Mock()
     tools.read_json.return_value = {"count": 1, "cluster_name": "fog", "is_named": True, "drain_disconnects": True}

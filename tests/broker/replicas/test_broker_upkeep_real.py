@@ -249,3 +249,23 @@ def tells_its_store(rig: Rig) -> bool:
     except CommandFailed:
         return False
     return True
+
+
+@pytest.mark.slow
+def test_a_member_is_forgotten_only_once_it_no_longer_boots() -> None:
+    """A real boot is too short to be met, so the state is set in a node whose application is stopped."""
+    with three() as (one, two, _):
+        replicas, node = one.ctl.replicas, two.settings.node
+        wait_until(lambda: len(look(one)["q0"].members) == 3, PATIENCE_SECONDS, "a replica on each member")
+        two.ctl.run("rabbitmqctl", "stop_app", deadline_seconds=PATIENCE_SECONDS)
+        booting = "persistent_term:put({rabbit_boot_state, boot_state}, booting)."
+        two.ctl.run("rabbitmqctl", "eval", booting, deadline_seconds=PATIENCE_SECONDS)
+        wait_until(lambda: look(one)["q0"].leader not in (None, node), PATIENCE_SECONDS, "another leader")
+
+        with pytest.raises(CommandFailed, match="is still booting, so it stays a member"):
+            replicas.forget(node)
+        assert node in look(one)["q0"].members
+
+        kill(two)
+        replicas.forget(node)
+        assert node not in replicas.queues().members
