@@ -15,6 +15,7 @@ from rmqcluster.cluster.core.actions import (
 )
 from rmqcluster.cluster.core.model import BrokerPhase, JoinMode, Policy, Stage
 from rmqcluster.cluster.core.operations import OperationKind
+from rmqcluster.cluster.core.versions import series_name
 from rmqcluster.errors import ExitCode
 from tests.sim.brokers import Cluster, Db, SimBroker, SimDisk
 from tests.sim.checkers import Checker
@@ -56,7 +57,12 @@ class World:
         mode = JoinMode.RABBITMQCTL if options.by_command else JoinMode.BOOT
         heartbeat_seconds = options.heartbeat_seconds
         self.policy = Policy(
-            options.size, heartbeat_seconds, 3 * heartbeat_seconds, join=mode, accepted_links=options.accepted_links
+            options.size,
+            heartbeat_seconds,
+            3 * heartbeat_seconds,
+            join=mode,
+            accepted_links=options.accepted_links,
+            accepted_rabbitmq=series_name(options.version),  # or the advice would be to upgrade
         )
         self.redis = Redis()
         self.state = MemoryState(lambda: self.kernel.now + self.redis.ahead_seconds, seed)
