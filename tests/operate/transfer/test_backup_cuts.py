@@ -25,8 +25,8 @@ LONG = 4200  # more messages than a broker reads ahead
 
 @pytest.fixture
 def cuts(place):
-    if not place.admin.get("/api/overview")["rabbitmq_version"].startswith(("4.2", "4.3")):
-        pytest.skip("messages are saved only on 4.2 to 4.4")
+    if place.is_older("4.2"):
+        pytest.skip("messages are saved only from 4.2 on")
     with closing(Cuts(place.vhost)) as made:
         yield made
 
@@ -316,6 +316,16 @@ def test_a_stream_is_saved_with_offsets_and_times_and_follows_its_retention(plac
         wait_until(is_saved_as_it_is, PATIENCE_SECONDS, "the retention has done its work")
         assert cuts.gaps() == {}
     assert cuts.entries("events")[0][0] > 200
+
+
+def test_a_stream_with_an_initial_offset_is_saved_while_it_is_empty_and_afterwards(place, cuts):
+    if place.is_older("4.4"):
+        pytest.skip("a stream begins at 0 before 4.4")
+    place.queue("events", STREAM | {"x-stream-initial-offset": 500})
+    for offsets in ([], [], [500], [500, 501]):
+        publish(place, "events", offsets[-1:])
+        assert (cuts.take().gaps(), cuts.rounds) == ({}, 1)
+        assert [offset for offset, _, _ in cuts.entries("events")] == offsets
 
 
 def test_on_an_unknown_series_each_queue_is_a_gap(place, cuts, monkeypatch):

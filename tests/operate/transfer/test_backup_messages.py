@@ -28,8 +28,8 @@ STREAM = {"x-queue-type": "stream"}
 
 @pytest.fixture(autouse=True)
 def known_series(place):
-    if not place.admin.get("/api/overview")["rabbitmq_version"].startswith(("4.2", "4.3")):
-        pytest.skip("messages are saved only on 4.2 to 4.4")
+    if place.is_older("4.2"):
+        pytest.skip("messages are saved only from 4.2 on")
 
 
 @pytest.fixture
@@ -121,6 +121,21 @@ def test_consumers_get_the_same_bytes_from_the_restored_queue_and_stream(place, 
     assert stream_deliveries(place, "events", 2502) == events
     assert place.count("bystander") == 0, "the header CC has routed nothing"
     assert "rmqcluster_restore" not in str(place.admin.rows("/api/global-parameters"))
+
+
+def test_streams_with_an_initial_offset_keep_their_offsets(place, run):
+    if place.is_older("4.4"):
+        pytest.skip("a stream begins at 0 before 4.4")
+    for name, count in (("events", 3), ("empty", 0)):
+        place.queue(name, STREAM | {"x-stream-initial-offset": 500}, numbered(count))
+    events = stream_deliveries(place, "events", 3)
+    back_up(run, place)
+    place.channel.queue_delete("events")
+
+    run("restore", "b.zip", "--yes")
+
+    assert stream_deliveries(place, "events", 3) == events
+    assert "3 messages" in run("messages", "export", "events", "events.jsonl", "--vhost", place.vhost)
 
 
 def test_held_returned_and_dead_messages_are_saved_in_order_and_nobody_notices(place, run):

@@ -11,8 +11,8 @@ pytestmark = pytest.mark.ci
 
 
 def test_messages_that_were_acknowledged_by_mistake_come_again(place):
-    if not place.admin.get("/api/overview")["rabbitmq_version"].startswith(("4.2", "4.3")):
-        pytest.skip("messages are saved only on 4.2 to 4.4")
+    if place.is_older("4.2"):
+        pytest.skip("messages are saved only from 4.2 on")
     place.queue("orders", QUORUM)
     with Publisher(place.servers) as publisher:
         futures = [publisher.publish("", "orders", str(number)) for number in range(200)]

@@ -90,8 +90,8 @@ class Shop(Place):
 @pytest.fixture
 def shop(cluster, tmp_path, monkeypatch, capsys):
     made = Shop(cluster, f"shop{next(NUMBERS)}", monkeypatch, capsys)
-    if not made.admin.get("/api/overview")["rabbitmq_version"].startswith(("4.2", "4.3")):
-        pytest.skip("messages are saved only on 4.2 to 4.4")
+    if made.is_older("4.2"):
+        pytest.skip("messages are saved only from 4.2 on")
     monkeypatch.chdir(tmp_path)
     yield made
     made.close()

@@ -10,6 +10,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.cli.main import run
 from rmqcluster.client import Server, Servers
+from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.transfer.content import RawMessage, join_field, join_properties
 from rmqcluster.operate.transfer.link import RawLink
@@ -83,6 +84,9 @@ class Place:
         with suppress(pika.exceptions.AMQPError):
             self.connection.close()
         self._open()
+
+    def is_older(self, release):
+        return is_older(self.admin.get("/api/overview")["rabbitmq_version"], release)
 
     def add_vhost(self, vhost):
         self.admin.send("PUT", api_path("vhosts", vhost), {})

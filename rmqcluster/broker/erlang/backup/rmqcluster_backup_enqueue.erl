@@ -40,11 +40,18 @@ with_ttl(Message, QueueTtl, Least) ->
         true -> {Least, mc:set_ttl(Least, Message)}
     end.
 
+%% Adds the annotation by which RabbitMQ 4.4 delays a message. A publisher's channel would have added it.
+with_delivery_time(Message) ->
+    case mc:x_header(<<"x-opt-delivery-time">>, Message) of
+        {_, Time} when is_integer(Time) -> mc:set_annotation(dt, Time, Message);
+        _ -> Message
+    end.
+
 %% Returns the commands for a queue that has this TTL now, and is to end with Config.
 commands([], _, Ttl, #{msg_ttl := Ttl}) -> [];
 commands([], _, _, Config) -> [configure(Config)];
 commands([{Ttl, Message} | Rest], Sequence, Ttl, Config) ->
-    Enqueue = rabbit_fifo:make_enqueue(self(), Sequence, mc:prepare(store, Message)),
+    Enqueue = rabbit_fifo:make_enqueue(self(), Sequence, mc:prepare(store, with_delivery_time(Message))),
     [{Enqueue, {notify, Sequence, self()}} | commands(Rest, Sequence + 1, Ttl, Config)];
 commands([{Ttl, _} | _] = Messages, Sequence, _, Config) ->
     [configure(Config#{msg_ttl := Ttl}) | commands(Messages, Sequence, Ttl, Config)].

@@ -32,10 +32,10 @@ list(#{<<"id">> := Id, <<"replicas">> := Replicas, <<"read_to">> := ReadTo, <<"b
     Writer = writer_of(Stream),
     node(Writer) =:= node() orelse fail("its leader has changed", []),
     #{offsets := Offsets} = osiris:read_tracking(Writer),
-    #{first_chunk_id := First} = Stats = osiris:get_stats(Writer),
+    Stats = osiris:get_stats(Writer),
     Bookmark = case Text of <<>> -> none; _ -> rabbit_json:decode(Text) end,
     Continues = lists:member(replica(Stream), Replicas) andalso is_same(Writer, Stats, Bookmark),
-    Head = max(0, First),
+    Head = head(Writer, Stats),
     Reader = #{stream => Stream, writer => Writer, head => Head, has_vanished => false},
     %% The stream protocol demands UTF-8 for a consumer's name.
     {#{replica => replica(Stream), continues => Continues, head => Head,
@@ -44,6 +44,17 @@ list(#{<<"id">> := Id, <<"replicas">> := Replicas, <<"read_to">> := ReadTo, <<"b
             true -> Reader#{next => max(Head, ReadTo + 1), bookmark => Bookmark};
             false -> Reader#{next => Head, bookmark => none}
         end}.
+
+%% Returns the offset at which the stream begins. The statistics of an empty stream name the one before that, just as if
+%% it had one chunk there. From RabbitMQ 4.4 on this need not be -1, so only the log can tell the two apart.
+head(Writer, #{first_chunk_id := First, last_chunk_id := Last}) when First >= 0, Last =< First + 1 ->
+    rmqcluster_backup_cut:apart(fun() ->
+        case catch open(Writer, first) of
+            {ok, Log} -> close(Log), osiris_log:next_offset(Log);
+            _ -> First
+        end
+    end);
+head(_, #{first_chunk_id := First}) -> max(0, First).
 
 %% Tells whether the stream still has the last chunk that was read. After a loss of its majority, it may have been cut
 %% back, and have other entries at the same offsets.
@@ -78,7 +89,7 @@ read(#{head := Head, again := Again, 'end' := End, next := Next, bookmark := Boo
     rmqcluster_backup_cut:begin_parts(listed),
     Rest = Reader#{has_vanished := HasVanished, last => none},
     Read = case Bookmark of
-        _ when End < 0 -> Rest;
+        _ when End < Head -> Rest;
         [End, After, _] when Next >= After -> Rest;
         _ -> chunks(closed, Rest)
     end,

@@ -57,7 +57,8 @@ counts(rabbit_stream_queue, Q) ->
     Bytes = lists:sum([Call(filelib, file_size, [filename:join(Directory, Segment)]) || Segment <- Segments]),
     %% The counters of a stream with one message equal those of an empty one.
     #{last_chunk_id := LastChunk} = osiris:get_stats(Writer),
-    [Node, if LastChunk < 0 -> 0; true -> max(1, Last + 1 - First) end, Bytes];
+    IsEmpty = LastChunk < maps:get(initial_offset, amqqueue:get_type_state(Q), 0),
+    [Node, if IsEmpty -> 0; true -> max(1, Last + 1 - First) end, Bytes];
 counts(_, Q) ->
     [{messages, Messages}, {message_bytes, Bytes}] = rabbit_amqqueue:info(Q, [messages, message_bytes]),
     [amqqueue:qnode(Q), Messages + 0, Bytes + 0].
