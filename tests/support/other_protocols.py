@@ -119,10 +119,15 @@ def mqtt(port, vhost, user, password, subprotocol=None, client="client", is_clea
     return peer
 
 
-def stomp(port, vhost, user, password, queue, subprotocol=None):
+def stomp_login(port, vhost, user, password, subprotocol=None):
+    """Does not wait for CONNECTED."""
     peer = Peer(port, subprotocol)
-    peer.ask(
-        f"CONNECT\naccept-version:1.2\nhost:{vhost}\nlogin:{user}\npasscode:{password}\n\n\0".encode(), b"CONNECTED"
-    )
+    peer.send(f"CONNECT\naccept-version:1.2\nhost:{vhost}\nlogin:{user}\npasscode:{password}\n\n\0".encode())
+    return peer
+
+
+def stomp(port, vhost, user, password, queue, subprotocol=None):
+    peer = stomp_login(port, vhost, user, password, subprotocol)
+    peer.expect(b"CONNECTED")
     peer.ask(f"SUBSCRIBE\nid:1\ndestination:/amq/queue/{queue}\nack:client\nreceipt:1\n\n\0".encode(), b"RECEIPT")
     return peer

@@ -15,7 +15,8 @@ lookups_max() -> 120.  % tries to find a connection, a second apart
 answer_ms() -> 60000.  % long, so that a stall or a busy broker does not decide who is disconnected
 
 %% Creates the tables:
-%% - `rmqcluster_cancelled`: {{Channel, QueueName}, At} for a consumer whose queue is gone.
+%% - `rmqcluster_cancelled`: {{Channel, QueueName}, At} for a consumer whose queue is gone. From RabbitMQ 4.4 on, a
+%%   STOMP connection has no channel, and stands for one itself.
 %% - `rmqcluster_rejected`: {Connection, At} for an MQTT publisher whose message was rejected.
 %% - `rmqcluster_missed`: {{Connection, QueueName, QueuePid}, At, WasDrained} for an MQTT publisher that has sent a
 %%   message to a queue that had exited. WasDrained is about that queue's member.
@@ -25,12 +26,13 @@ new() ->
     [ets:new(Table, [named_table, public]) || Table <- Tables].
 
 %% Installs the event handler and the traces if they are missing, and drops outdated rows. It is called on every tick,
-%% since the event manager may restart and the MQTT plugin may be enabled later.
+%% since the event manager may restart and a plugin may be enabled later.
 keep_listening() ->
     Handler = rmqcluster_janitor_clients,
     lists:member(Handler, gen_event:which_handlers(rabbit_event))
         orelse gen_event:add_sup_handler(rabbit_event, Handler, []),
     trace_rejections(),
+    trace_cancellations(),
     Oldest = now_seconds() - cancellation_seconds(),
     [ets:delete(rmqcluster_cancelled, Key) || {{Channel, Name} = Key, At} <- ets:tab2list(rmqcluster_cancelled),
         not is_process_alive(Channel) orelse (At < Oldest andalso not rabbit_amqqueue:exists(Name))],
@@ -40,17 +42,26 @@ keep_listening() ->
 %% it has sent to a queue that had exited, or for an acknowledgement that it withholds. These traces slow down no other
 %% function.
 trace_rejections() ->
-    trace_mqtt({rabbit_mqtt_processor, handle_down, 2}, [{{'DOWN', '_'}, '_', process, '_', noproc}, '_']),
-    trace_mqtt({rabbit_mqtt_confirms, reject, 2}, [['_' | '_'], '_']).
+    trace(rabbit_mqtt_sup, {rabbit_mqtt_processor, handle_down, 2}, [{{'DOWN', '_'}, '_', process, '_', noproc}, '_']),
+    trace(rabbit_mqtt_sup, {rabbit_mqtt_confirms, reject, 2}, [['_' | '_'], '_']).
 
-%% Has the calls of Function that match Arguments reported to this process, if the MQTT plugin runs.
-trace_mqtt({Module, _, _} = Function, Arguments) ->
-    is_pid(whereis(rabbit_mqtt_sup))
+%% Traces the function that shows a STOMP subscription ending without a frame from its client. Only a channel has an
+%% event for that. The record matches from RabbitMQ 4.4 on, where its last field is the queue's name.
+trace_cancellations() ->
+    Unexported = tidy_canceled_subscription,  % so xref, which knows only exports, cannot check it
+    Subscription = {subscription, '_', '_', '_', '_', {resource, '_', queue, '_'}},
+    trace(rabbit_stomp_sup, {rabbit_stomp_processor, Unexported, 4}, ['_', Subscription, undefined, '_']).
+
+%% Has the calls of Function that match Arguments reported to this process, if the plugin with this supervisor runs.
+trace(Supervisor, {Module, _, _} = Function, Arguments) ->
+    is_pid(whereis(Supervisor))
         andalso code:ensure_loaded(Module) =:= {module, Module}
         andalso erlang:trace_info(Function, meta) =/= {meta, self()}
         andalso erlang:trace_pattern(Function, [{Arguments, [], []}], [{meta, self()}]).
 
-%% Records a traced call of an MQTT connection as a rejection or a miss, and ignores any other call.
+%% Records a connection's traced call as a cancellation, a rejection or a miss, and ignores any other call.
+note_call(Connection, {rabbit_stomp_processor, _, [_, {subscription, _, _, _, _, Name}, _, _]}) ->
+    note_cancellation(Connection, Name);
 note_call(Connection, {rabbit_mqtt_confirms, reject, _}) ->
     ets:insert(rmqcluster_rejected, {Connection, now_seconds()});
 note_call(Connection, {_, handle_down, [{{'DOWN', Name}, _, _, QueuePid, _}, _]}) when is_pid(QueuePid) ->
@@ -60,6 +71,10 @@ note_call(Connection, {_, handle_down, [{{'DOWN', Name}, _, _, QueuePid, _}, _]}
         andalso spawn(fun() -> ets:update_element(rmqcluster_missed, Key, {3, is_drained(node(QueuePid))}) end);
 note_call(_, _) ->
     false.
+
+note_cancellation(Channel, Name) ->
+    ets:info(rmqcluster_cancelled, size) < cancellations_max()
+        andalso ets:insert(rmqcluster_cancelled, {{Channel, Name}, now_seconds()}).
 
 %% Tells whether Node is in maintenance. It asks that member first, since the metadata here may lag behind, and then
 %% this one, since a drained member may have stopped already.
@@ -177,7 +192,6 @@ handle_info(_, State) -> {ok, State}.
 
 %% Records a consumer that was cancelled because its queue is gone. Only in that case does the event name no user.
 handle_event({event, consumer_deleted, [{consumer_tag, _}, {channel, Channel}, {queue, Name}], _, _}, State) ->
-    ets:info(rmqcluster_cancelled, size) < cancellations_max()
-        andalso ets:insert(rmqcluster_cancelled, {{Channel, Name}, now_seconds()}),
+    note_cancellation(Channel, Name),
     {ok, State};
 handle_event(_, State) -> {ok, State}.

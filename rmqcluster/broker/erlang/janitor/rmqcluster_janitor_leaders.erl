@@ -39,7 +39,7 @@ led_by(Node) ->
 %% Reminds the queue's channels on this broker, provided that the leader confirms its role. Returns false if the next
 %% round should try again. Other brokers' channels are left out, because a reminder across a link could itself be late.
 remind({Name, {_, Node} = Leader}) ->
-    case is_linked(Node) andalso (catch ra:local_query(Leader, fun rabbit_fifo:query_processes/1, answer_ms())) of
+    case is_linked(Node) andalso (catch channels(Leader)) of
         {ok, {_, Channels}, Leader} ->
             Redirection = {queue_event, Name, {Leader, {rejected, {not_leader, Leader, undefined}}}},
             [gen_server:cast(Channel, Redirection) || Channel <- Channels, node(Channel) =:= node()],
@@ -48,6 +48,15 @@ remind({Name, {_, Node} = Leader}) ->
             true;
         _ ->
             false
+    end.
+
+%% Asks the leader for the processes that use its queue. Until all of its members are upgraded, a queue keeps a state on
+%% which the newer `rabbit_fifo` fails. Only the leader's own RabbitMQ knows which module reads that state.
+channels({_, Node} = Leader) ->
+    case ra:local_query(Leader, fun rabbit_fifo:query_processes/1, answer_ms()) of
+        {error, function_clause} ->
+            erpc:call(Node, rabbit_fifo_client, local_query, [Leader, query_processes, answer_ms()], 2 * answer_ms());
+        Answer -> Answer
     end.
 
 is_linked(Node) -> lists:member(Node, [node() | nodes()]).

@@ -138,7 +138,7 @@ weigh(Id, Tables, Entries, #{entries := EntriesBefore, last := LastBefore, bytes
     Bytes = NewEntries * lists:sum(Sizes) div max(1, length(Sizes))
         + (Entries - NewEntries) * BytesBefore div max(1, EntriesBefore),
     Live = case Bytes >= live_bytes_min() of
-        true -> min(Bytes, live_bytes(query_replica(Server, fun rabbit_fifo:overview/1), Last, Bytes div Entries));
+        true -> min(Bytes, live_bytes(query_replica(Server, fun rmqcluster_fifo:overview/1), Last, Bytes div Entries));
         false -> 0
     end,
     #{entries => Entries, last => Last, bytes => Bytes, live => Live,
