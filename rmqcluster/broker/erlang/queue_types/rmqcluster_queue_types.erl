@@ -120,12 +120,12 @@ refuses(Type, Keys) ->
 %% Decides for a new queue whose arguments both types accept.
 of_either_type(Resource, Arguments) ->
     Answers = erpc:multicall(rabbit_nodes:list_reachable(), rmqcluster_queue_types, has_room, [], answer_ms()),
-    %% Rolling update from 0.18.2: a member without this module would answer the next declaration with 406.
-    HasOlderMember = [Answer || {error, {exception, undef, _}} = Answer <- Answers] =/= [],
+    %% A member without this module, such as one that is being adopted, would answer the next declaration with 406.
+    IsLacking = [Answer || {error, {exception, undef, _}} = Answer <- Answers] =/= [],
     NeedsClassic = lists:any(fun works_differently/1, Arguments) orelse has_namesake(Resource),
     IsFull = lists:member({ok, false}, Answers),
     if
-        HasOlderMember -> [];
+        IsLacking -> [];
         NeedsClassic -> type(<<"classic">>);
         IsFull -> [{<<"x-rmqcluster-no-room">>, bool, true} | type(<<"classic">>)];  % `status` looks for this.
         true -> []

@@ -57,7 +57,7 @@ with_log(Other, Log, _) -> maps:merge(Other, Log).
 ask(Nodes, Function, Arguments, TimeoutMs) ->
     Call = fun(On) -> lists:zip(On, erpc:multicall(On, rmqcluster_stale_identity, Function, Arguments, TimeoutMs)) end,
     Replies = Call(Nodes),
-    %% Rolling update from 0.18.2: its brokers lack the module. So does one that was booted for an adoption.
+    %% A broker that was booted for an adoption lacks the module.
     Lacking = [Node || {Node, {error, {exception, undef, [{rmqcluster_stale_identity, _, _, _} | _]}}} <- Replies],
     rmqcluster_code:copy(rmqcluster_stale_identity, Lacking),
     [{Node, Answer} || {Node, {ok, Answer}} <- Replies ++ Call(Lacking)].
