@@ -38,6 +38,7 @@ class ConcernKind(StrEnum):
     CONSUMER_TIMEOUT = "consumer_timeout"
     LENGTH_LIMIT = "length_limit"
     TTL = "ttl"
+    DELAY = "delay"
     EXCHANGE_NAME = "exchange_name"
     DELETED = "deleted"
     FILE = "file"

@@ -112,6 +112,7 @@ _OF_QUEUES = {
     **dict.fromkeys(("dead-letter-exchange", "dead-letter-routing-key"), _NAME),
     **dict.fromkeys(("delayed-retry-type", "delayed-retry-min", "delayed-retry-max"), _ANY),
     **dict.fromkeys(("queue-mode", "queue-version", "queue-master-locator", "queue-leader-locator"), _ANY),
+    "member-placement-tag": _NAME,
     "expires": _at_least(1),
     "initial-cluster-size": _at_least(1),
     "delivery-limit": _NUMBER,
@@ -122,7 +123,8 @@ _OF_QUEUES = {
 _ARGUMENTS = {
     "queues": {f"x-{name}": shape for name, shape in _OF_QUEUES.items()}
     | {"x-queue-type": _one_of(*_QUEUE_TYPES), "x-single-active-consumer": _FLAG, "x-max-priority": _at_least(0)}
-    | dict.fromkeys(("x-quorum-initial-group-size", "x-quorum-target-group-size"), _at_least(1)),
+    | dict.fromkeys(("x-quorum-initial-group-size", "x-quorum-target-group-size"), _at_least(1))
+    | {"x-stream-initial-offset": _at_least(0)},
     "exchanges": {"alternate-exchange": _NAME},
     "bindings": {"x-match": _one_of("all", "any", "all-with-x", "any-with-x")},
 }

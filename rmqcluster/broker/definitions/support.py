@@ -37,6 +37,7 @@ _POLICY_KEYS = {
     "delivery-limit": _Releases(since="4.0.0", value=-1),
     "consumer-disconnected-timeout": _Releases(since="4.3.0"),
     **dict.fromkeys(("delayed-retry-type", "delayed-retry-min", "delayed-retry-max"), _Releases(since="4.3.1")),
+    "member-placement-tag": _Releases(since="4.4.0"),
 }
 # By queue type and argument.
 _ARGUMENTS = {

@@ -122,6 +122,8 @@ def observed(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
         overtaking_priority = "above 4" if is_older(version, "4.3.0") else "higher (none counts as 4)"
         text = f"priorities are no longer ignored: a message overtakes others if its priority is {overtaking_priority}"
         yield Concern(ConcernKind.PRIORITIES, text)
+    if not is_older(version, "4.4.0"):
+        yield Concern(ConcernKind.DELAY, "a message with the header x-opt-delivery-time is held back until that time")
     yield from _observed_with_settings(arguments, policy, version)
 
 

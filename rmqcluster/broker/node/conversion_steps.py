@@ -43,6 +43,7 @@ class QueueSurvey:
     doomed: int = 0  # unacknowledged messages that would expire if their consumer were disconnected
     expires_ms: int | None = None  # its message TTL, or the least time that one of its next messages has left
     is_delay: bool = False  # it dead-letters and has no consumer, as a delay queue does
+    delayed_ms: int = 0  # until its last delayed message is due, if this queue has yet to be emptied
     strangers: Sequence[str] = ()  # the consumers that the fence cannot stop, if this queue is to be converted
 
 

@@ -180,7 +180,7 @@ class _VhostPlanner:
             self._caveats += self._side_effects()
             self._refusals += self._queue_limits()
         if self._changes_default:
-            self._caveats.append(self._new_default())
+            self._caveats += [self._new_default(), *self._new_default_for_stomp()]
         # Before RabbitMQ 4.0, a converted queue can be redeclared without a type only if its vhost stores a default.
         stores_default = becoming_quorum and self._vhost.default is None and is_older(self._version, "4.0")
         return ConversionPlan(
@@ -208,6 +208,14 @@ class _VhostPlanner:
             "without a name, gets 406, and consuming from one with global QoS gets 540"
         )
         return Concern(ConcernKind.NEW_DEFAULT, consequence, "such clients can ask for x-queue-type classic")
+
+    def _new_default_for_stomp(self) -> Iterator[Concern]:
+        """Yield a caveat if there may be STOMP clients. From RabbitMQ 4.4 on, nothing adapts their declarations."""
+        plugins = self._facts.plugins
+        may_have_stomp = plugins is None or any("stomp" in plugin for plugin in plugins)
+        if may_have_stomp and not is_older(self._version, "4.4.0"):
+            problem = "a STOMP client that declares a classic queue or priorities without a type is refused"
+            yield Concern(ConcernKind.NEW_DEFAULT, problem, "it can send the header x-queue-type: classic")
 
     def _plan_named(self, name: str, wanted_arguments: Row | None, is_all: bool) -> None:
         """Plan a queue that was asked for by name: convert it, leave it if it needs no change, or refuse."""

@@ -27,6 +27,7 @@ ASK_SECONDS = 10.0  # how long a survey that fails is retried
 RECONNECT_SECONDS = 3.0  # the time allowed for a client to reconnect
 # A shorter TTL gets a caveat however short the estimated pause is, because some clients are slow to reconnect.
 SHORT_TTL_SECONDS = 30.0
+DELAY_SECONDS_MAX = 10.0  # how long a step of the conversion waits for a queue's delayed messages
 
 
 def steps_on(session: Session, view: StoreView, run: str) -> ConversionSteps:
@@ -64,13 +65,17 @@ def away_seconds(pause_seconds: float) -> float:
 
 
 def refusals(survey: VhostSurvey) -> Iterator[Concern]:
-    """Yield the findings that forbid the conversion: lost messages, unstoppable consumers and lost shovels."""
+    """Yield the findings that forbid the conversion: lost or delayed messages, unstoppable consumers, lost shovels."""
     for queue in survey.queues:
         if queue.doomed:
             messages_text = quantity(queue.doomed, "unacknowledged message")
             problem = f"{messages_text} past or near the end of the TTL would expire when the consumer is disconnected"
             fix = "wait until they are acknowledged; stopping the consumer would lose them too"
             yield Concern(ConcernKind.TTL, problem, fix, survey.vhost, queue.name)
+        if queue.delayed_ms > 1000 * DELAY_SECONDS_MAX:
+            problem = f"it has delayed messages, which cannot be moved for {math.ceil(queue.delayed_ms / 1000):,} s"
+            fix = "wait until they are due, or use a policy instead of new arguments"
+            yield Concern(ConcernKind.DELAY, problem, fix, survey.vhost, queue.name)
         if queue.strangers:
             problem = f"a consumer inside the broker cannot be disconnected ({listed(tuple(queue.strangers))})"
             yield Concern(ConcernKind.LINK, problem, "stop it, or the plugin that runs it", survey.vhost, queue.name)

@@ -20,6 +20,7 @@ from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import printable
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
+from rmqcluster.cluster.core.queues.held import held_back
 from rmqcluster.errors import (
     BrokerUnavailable,
     CommandFailed,
@@ -54,6 +55,7 @@ from rmqcluster.operate.vhost_access import vhost_access
 
 POLL_SECONDS = 0.5
 _QUEUES = "/api/queues?disable_stats=true&columns=vhost,name,type,durable,auto_delete,exclusive,arguments,node,leader"
+_TOTALS = "?disable_stats=true&enable_queue_totals=true"
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +142,12 @@ class _Queues:
                 return float(row["message_bytes_ready"])
         return math.inf if messages else 0
 
+    def held_back(self, queue: Row) -> int:
+        """Return how many delayed messages and dead letters a quorum queue keeps, according to the statistics."""
+        if queue["type"] != "quorum":
+            return 0
+        return held_back(self._admin.get(api_path("queues", queue["vhost"], queue["name"]) + _TOTALS))
+
     def room(self, queue: Row, count: Callable[[str], int]) -> tuple[float, float]:
         """Return how many more messages and bytes the queue takes without dropping its oldest.
 
@@ -150,7 +158,7 @@ class _Queues:
             return math.inf, math.inf
         ready = count(queue["name"])
         used_bytes = 0 if limits.bytes == math.inf else self.awaited_body_bytes(queue, ready)
-        return limits.messages - ready, limits.bytes - used_bytes
+        return limits.messages - ready - self.held_back(queue), limits.bytes - used_bytes
 
 
 def answer(session: Session, request: MessageRequest, operator: Operator) -> dict[str, Any]:
@@ -165,6 +173,10 @@ def answer(session: Session, request: MessageRequest, operator: Operator) -> dic
             raise OperationRefused(f"{printable(request.queue)} cannot be moved into itself", code="same_queue")
     if request.verb != "import":
         _check_source(queue, queues.limits(queue), request)
+        if held := queues.held_back(queue):
+            notes.add(
+                f"{printable(request.queue)} holds back {held:,} delayed messages or dead letters, which are left out"
+            )
     with ExitStack() as stack:
         vhosts = dict.fromkeys((queue["vhost"], target["vhost"]))
         accesses = {vhost: stack.enter_context(vhost_access(session, vhost)) for vhost in vhosts}

@@ -153,7 +153,7 @@ def _held_back(activity: Activity, vhosts: Collection[str]) -> Iterator[str]:
     for (vhost, name), row in sorted(activity.queues.items()):
         if vhost in vhosts and row["type"] == QUORUM and (count := held_back(row)):
             yield printable(f"{vhost} {name}") + (
-                f": {count:,} dead letters or delayed retries; if they stay, repair its dead-letter route there"
+                f": {count:,} dead letters or delayed messages; repair its dead-letter route, or wait for them"
             )
 
 

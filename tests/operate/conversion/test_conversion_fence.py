@@ -341,7 +341,7 @@ def test_every_protocol_is_closed_in_order(member, shop):
         assert other_protocols.AMQP_END in amqp.last_words(other_protocols.AMQP_END)
     else:
         assert b"being converted" in amqp.last_words(other_protocols.AMQP_CLOSE)
-    assert b"being converted" in stomp.last_words()
+    assert (b"being converted" in stomp.last_words()) == is_older(member.version, "4.4")  # 4.4 only hangs up
     for peer in (web_stomp, web_mqtt):
         assert re.search(other_protocols.NORMAL_CLOSURE, peer.last_words(), re.DOTALL)
     assert mqtt.last_words().endswith(b"\0\1\1")  # MQTT 3.1.1 has no word for it, so that is the subscription's answer
@@ -423,6 +423,22 @@ def test_mqtt_logins_wait_for_the_fence_of_their_vhost(member, shop):
     assert MQTT_ACCEPTED in web_login().last_words(MQTT_ACCEPTED)
 
 
+@pytest.mark.proves("C4")
+def test_stomp_logins_wait_for_the_fence_of_their_vhost(member, shop):
+    if is_older(member.version, "4.4"):
+        pytest.skip("STOMP waits when it opens its channel")
+    ports, elsewhere = member.ports, Shop(member)
+    with fenced(shop):
+        patient = other_protocols.stomp_login(ports["stomp"], shop.vhost, USER, USER)
+        browser = other_protocols.stomp_login(ports["web_stomp"], shop.vhost, USER, USER, "v12.stomp")
+        await_waiting_logins(member, 2)
+        bystander = other_protocols.stomp_login(ports["stomp"], elsewhere.vhost, USER, USER)
+        assert b"CONNECTED" in bystander.last_words(b"CONNECTED")
+        assert shop.types() == {}  # This login of the management API names the vhost too.
+
+    assert all(b"CONNECTED" in peer.last_words(b"CONNECTED") for peer in (patient, browser))
+
+
 @pytest.mark.parametrize("log_level", ["warning", "info"])
 @pytest.mark.proves("C4")
 def test_amqp10_logins_wait_for_the_fence_of_their_vhost(member, shop, log_level):
@@ -448,6 +464,9 @@ def test_amqp10_logins_wait_for_the_fence_of_their_vhost(member, shop, log_level
         ("4.0.9", "rabbit_reader", "#{connection => amqp10}", True),
         ("4.0.9", "rabbit_reader", "#{}", False),
         ("4.1.0", "rabbit_reader", "#{connection => any}", False),
+        ("4.4.2", "rabbit_stomp_reader", "#{connection => any}", True),
+        ("4.4.2", "cowboy_tls", "#{connection => any}", True),
+        ("4.4.2", "cowboy_stream_h", "#{}", False),
     ],
 )
 def test_logins_that_tell_no_vhost_wait_for_any_fence(shop, version, reader, metadata, waits):

@@ -46,3 +46,17 @@ def test_a_queue_that_expires_is_converted_only_by_name(version):
 def test_a_queue_that_had_no_room_loses_its_mark():
     (converted,) = of_all(queue("late", {"x-rmqcluster-no-room": True})).queues
     assert converted.arguments == QUORUM
+
+
+@pytest.mark.parametrize(
+    ("version", "plugins", "is_named"),
+    [
+        ("4.4.2", ["rabbitmq_web_stomp"], True),
+        ("4.4.2", None, True),
+        ("4.4.2", ["rabbitmq_mqtt"], False),
+        ("4.3.6", ["rabbitmq_stomp"], False),
+    ],
+)
+def test_stomp_clients_are_named_where_no_member_can_adapt_their_declarations(version, plugins, is_named):
+    plan = decide(facts(version=version, plugins=plugins), make_default=["v"])
+    assert any("STOMP" in str(caveat) for caveat in plan.caveats) == is_named

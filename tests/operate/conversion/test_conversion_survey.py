@@ -15,6 +15,8 @@ from rmqcluster.operate.conversion.survey import caveats, refusals
         (QueueSurvey("q", expires_ms=60000), 2, [], []),
         (QueueSurvey("q", expires_ms=60000), 40, [], ["ttl"]),
         (QueueSurvey("q", expires_ms=5000, is_delay=True), 2, [], []),
+        (QueueSurvey("q", delayed_ms=2000), 2, [], []),
+        (QueueSurvey("q", delayed_ms=60000), 2, ["delay"], []),
         (QueueSurvey("q", answers=False), 2, [], ["unknown"]),
         (QueueSurvey("q", strangers=["a_plugin on rabbit@a"]), 2, ["link"], []),
     ],

@@ -137,11 +137,11 @@ disconnect(Pid, Infos) ->
         {direct, _} -> close_direct(Pid, Why);
         {amqp, _} -> rabbit_networking:close_connection(Pid, Why);
         {_, Protocol} when Protocol =:= {1, 0}; Protocol =:= {'Web AMQP', {1, 0}} -> rabbit_reader:shutdown(Pid, Why);
-        _ -> Pid ! {shutdown, Why}  % MQTT
+        _ -> Pid ! {shutdown, Why}  % MQTT, and STOMP from RabbitMQ 4.4 on
     end,
     kind(Infos) =:= amqp orelse receive {'DOWN', Monitor, _, _, _} -> ok after 5000 -> ok end.
 
-%% Closes a direct connection, such as that of a shovel or a STOMP client.
+%% Closes a direct connection, such as that of a shovel or, before RabbitMQ 4.4, of a STOMP client.
 %% A STOMP reader crashes if it learns of its channel's end before its connection's. So it is told first, and then
 %% closes both itself.
 close_direct(Connection, Why) ->

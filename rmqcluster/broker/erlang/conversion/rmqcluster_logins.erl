@@ -1,11 +1,12 @@
-%% Makes MQTT and AMQP 1.0 clients wait at their login while their vhost is fenced for a conversion.
+%% Makes MQTT, STOMP and AMQP 1.0 clients wait at their login while their vhost is fenced for a conversion.
 %%
 %% A gate is the process that exists on each member for as long as a vhost is fenced (see rmqcluster_fence). AMQP 0-9-1
 %% clients wait for its end when they open a channel, but these protocols have no such channels. So they wait in one of
 %% two hooks, which run in the client's own process during its login:
-%% - An authentication backend holds MQTT logins, and on RabbitMQ 4.0 also those of AMQP 1.0.
+%% - An authentication backend holds MQTT logins, on RabbitMQ 4.0 also those of AMQP 1.0, and from 4.4 on those of
+%%   STOMP, which has channels until then.
 %% - A log filter holds AMQP 1.0 logins from RabbitMQ 4.1 on.
-%% Where an older RabbitMQ does not tell the hook the vhost, the login waits while any vhost is fenced.
+%% Where RabbitMQ does not tell the hook the vhost, the login waits while any vhost is fenced.
 -module(rmqcluster_logins).
 -export([hook/0, unhook_after/1, user_login_authentication/2, hold_login/2, filter/2]).
 
@@ -55,7 +56,17 @@ hold_login("3." ++ _, Properties) when map_size(Properties) =:= 0 ->  % a login 
     lists:member(Module, [rabbit_mqtt_reader, cowboy_tls]) andalso hold_mqtt(all_gates());
 hold_login("4.0." ++ _, _) ->  % In 4.0, only an AMQP 1.0 reader has `connection` in its log metadata.
     [wait_at(Gate) || #{connection := _} <- [logger:get_process_metadata()], Gate <- all_gates()];
-hold_login(_, _) -> [].
+hold_login(_, #{vhost := VHost}) -> [wait_at(Gate) || is_stomp(), Gate <- rmqcluster_fence:gates_of(VHost)];
+hold_login(_, _) -> [wait_at(Gate) || is_stomp(), Gate <- all_gates()].  % STOMP with a certificate alone
+
+%% Tells whether this process, whose login is not one of MQTT, serves a STOMP client. Web STOMP runs in a process of the
+%% web server, like a request to the management API, but only a WebSocket has `connection` in its log metadata.
+is_stomp() ->
+    case {proc_lib:translate_initial_call(self()), logger:get_process_metadata()} of
+        {{rabbit_stomp_reader, _, _}, _} -> true;
+        {{Module, _, _}, #{connection := _}} -> lists:prefix("cowboy_", atom_to_list(Module));
+        _ -> false
+    end.
 
 hold_mqtt(Gates) -> [begin wait_at(Gate), hang_up_unless_silent() end || Gate <- Gates].
 all_gates() -> lists:flatmap(fun rmqcluster_fence:gates_of/1, rmqcluster_fence:fenced()).

@@ -229,7 +229,7 @@ ready(Q) -> ready(Q, 3).
 
 ready(Q, Tries) ->
     case catch counts(Q) of
-        {_, Ready, _} when is_integer(Ready) -> Ready;
+        {_, Ready, _, _} when is_integer(Ready) -> Ready;
         _ when Tries > 1 -> ready(Q, Tries - 1);
         _ -> give_up(missing, "~ts does not answer", Q)
     end.

@@ -140,13 +140,27 @@ declare(Name, Arguments) ->
 
 %% Returns [Name, IsOld, Messages, MessagesInHelper] for an entry.
 state(#{<<"name">> := Name} = Entry) ->
-    [Name, is_old(Entry), settled_count(queue(Entry)), settled_count(helper(Entry))].
+    IsOld = is_old(Entry),
+    release_delayed(helper(Entry)),
+    [Name, IsOld, settled_count(queue(Entry), not IsOld), settled_count(helper(Entry))].
+
+%% Makes a helper's delayed messages ready, so that they can be moved. From RabbitMQ 4.4 on, a quorum queue delays a
+%% message until the time in its header `x-opt-delivery-time`. The header stays, so the new queue delays it again.
+release_delayed(Helper) ->
+    [rabbit_quorum_queue:retry_delayed(Q, all)
+        || Q <- lookup(Helper), {_, _, Delayed, _} <- [catch counts(Q)], Delayed > 0].
 
 %% Waits until the queue has neither consumers nor unacknowledged messages, and returns its number of messages.
-%% Unacknowledged messages would be requeued later, and out of order.
-settled_count(Name) ->
+%% Unacknowledged messages would be requeued later, and out of order. Delayed ones cannot be moved, so they are waited
+%% for too, unless the queue MayDelay.
+settled_count(Name) -> settled_count(Name, false).
+
+settled_count(Name, MayDelay) ->
     Settled = fun() ->
-        case catch counts(hd(lookup(Name))) of {Count, Count, 0} when is_integer(Count) -> Count; _ -> false end
+        case catch counts(hd(lookup(Name))) of
+            {Count, Ready, Delayed, 0} when Count =:= Ready + Delayed, MayDelay orelse Delayed =:= 0 -> Count;
+            _ -> false
+        end
     end,
     try await(Settled, "~ts does not answer, or is still in use", [rabbit_misc:rs(Name)])
     catch throw:Failure ->
@@ -155,7 +169,7 @@ settled_count(Name) ->
         throw(Failure)
     end.
 
-%% Returns {Messages, Ready, Consumers} of a queue.
+%% Returns {Messages, Ready, Delayed, Consumers} of a queue.
 %% A quorum queue's leader is asked directly, because RabbitMQ's own count is 0 if no leader answers.
 counts(Q) ->
     case amqqueue:get_pid(Q) of
@@ -163,7 +177,10 @@ counts(Q) ->
             Running = [{element(1, Server), Node} || Node <- replicas(Q), lists:member(Node, [node() | nodes()])],
             {ok, _, Leader} = ra:consistent_query(hd(Running), {erlang, is_tuple, []}, 2000),
             {ok, #{machine := Machine}, _} = ra:member_overview(Leader, 2000),
-            list_to_tuple([maps:get(Key, Machine) || Key <- [num_messages, num_ready_messages, num_consumers]]);
+            #{num_messages := Messages, num_ready_messages := Ready, num_consumers := Consumers} = Machine,
+            {Messages, Ready, maps:get(num_delayed_messages, Machine, 0), Consumers};
         _ ->
-            list_to_tuple([Value || {_, Value} <- rabbit_amqqueue:info(Q, [messages, messages_ready, consumers])])
+            [{_, Messages}, {_, Ready}, {_, Consumers}] =
+                rabbit_amqqueue:info(Q, [messages, messages_ready, consumers]),
+            {Messages, Ready, 0, Consumers}
     end.

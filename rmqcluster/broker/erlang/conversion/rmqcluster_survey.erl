@@ -1,6 +1,7 @@
 %% Finds out what disconnecting a vhost's clients for a conversion (the fence) would destroy or fail to stop.
-%% It looks for unacknowledged messages that would expire, consumers that cannot be disconnected, and shovels. It
-%% changes nothing. operate/conversion/survey.py turns the result into caveats and refusals.
+%% It looks for unacknowledged messages that would expire, delayed ones that cannot be moved, consumers that cannot be
+%% disconnected, and shovels. It changes nothing. operate/conversion/survey.py turns the result into caveats and
+%% refusals.
 -module(rmqcluster_survey).
 -export([survey/1, strangers/1, of_classic/1, of_quorum/1, is_stoppable/1]).
 -import(rmqcluster_tools, [find/2, in_parallel/2, now_ms/0]).
@@ -30,11 +31,15 @@ queues(VHost, Names, PauseMs) ->
     Watched = [{Q, due(Held, PauseMs)} || {Q, #{held := [_ | _] = Held}} <- Samples],
     Doomed = doomed(Watched, now_ms() + 5000),
     Converted = sets:from_list(Names),
+    Replaced = [Name || #{<<"name">> := Name} = Entry <- rmqcluster_queues:entries(VHost),
+        not rmqcluster_queues:is_old(Entry)],
+    Emptied = sets:from_list(Names -- Replaced),
     [case Sample of
         #{held := Held, ready := Ready, users := Users} ->
             #{name => name(Q), doomed => maps:get(name(Q), Doomed, 0),
               expires_ms => lists:min([null | setting(<<"message-ttl">>, Q) ++ Ready ++ [Ms || {_, Ms} <- Held]]),
               is_delay => Users =:= [] andalso setting(<<"dead-letter-exchange">>, Q) =/= [],
+              delayed_ms => case sets:is_element(name(Q), Emptied) of true -> map_get(delayed_ms, Sample); _ -> 0 end,
               strangers => [Stranger || sets:is_element(name(Q), Converted), Stranger <- strangers_among(Users)]};
         unknown -> #{name => name(Q), answers => false}
     end || {Q, Sample} <- Samples].
@@ -84,6 +89,7 @@ is_stoppable(Pid) ->
 %% Returns a map with these keys for the queue, or `unknown` if it cannot be read:
 %% - held: {Id, MillisecondsLeft} for each unacknowledged message that has an expiry
 %% - ready: the milliseconds left to each of the next ready messages that has one
+%% - delayed_ms: the milliseconds until its last delayed message is due, or 0
 %% - users: the processes that consume or hold messages
 %% No function of RabbitMQ tells a message's expiry. So this reads the queue's internal state, and checks the result
 %% against the queue's own count.
@@ -114,7 +120,7 @@ read_classic(State) ->
     Expiring = fun(Statuses) -> [{element(3, Status), (Expiry - Now) div 1000} || Status <- Statuses,
         {message_properties, Expiry, _, _} <- tuple_to_list(Status), is_integer(Expiry)] end,
     #{held => Expiring(Held), ready => [Ms || {_, Ms} <- Expiring(find(msg_status, Others))],
-      users => [User || {{ch, User}, Record} <- get(), is_user(Record)]}.
+      delayed_ms => 0, users => [User || {{ch, User}, Record} <- get(), is_user(Record)]}.
 
 %% Tells whether this record of a channel has consumers or unacknowledged messages.
 is_user(Record) -> element(5, Record) > 0 orelse not lqueue:is_empty(element(4, Record)).
@@ -127,6 +133,10 @@ read_quorum(State) ->
     Now = os:system_time(millisecond),
     Expiring = fun(Messages) -> [{rmqcluster_fifo:index(Message), Expiry - Now} || Message <- Messages,
         Expiry <- [rmqcluster_fifo:expiry(Message)], is_integer(Expiry)] end,
+    DelayedMs = case rmqcluster_fifo:overview(State) of
+        #{last_delayed_at := DueAt} when is_integer(DueAt) -> max(0, DueAt - Now);
+        _ -> 0
+    end,
     #{held => Expiring([Message || {_, _, Held} <- Consumers, Message <- maps:values(Held)]),
       ready => [Ms || {_, Ms} <- Expiring(rmqcluster_fifo:next(50, State))],
-      users => [Pid || {_, Pid, _} <- Consumers]}.
+      delayed_ms => DelayedMs, users => [Pid || {_, Pid, _} <- Consumers]}.
