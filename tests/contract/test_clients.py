@@ -1,0 +1,159 @@
+"""What RabbitMQ shows of its clients through tables, events, traces and its log, and where it can hold them back."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+
+import pytest
+from pika.exceptions import AMQPError
+
+from rmqcluster.broker.node import purge_detector
+from rmqcluster.broker.workload.sampler import Sampler
+from tests.contract.broker import PASSWORD, USER, VHOST, fill, receive
+from tests.support import other_protocols
+
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("contract")]
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_a_purge_and_a_deletion_can_be_traced_with_their_account_and_count(broker, kind):
+    def losses():
+        known = purge_detector.known_losses(broker.ctl.read_json)
+        return {(loss.kind, loss.account, loss.messages) for loss in known if loss.queue == f"lost_{kind}"}
+
+    with broker.channel() as channel:
+        fill(channel, f"lost_{kind}", kind, 3)
+        # Only a detector that has not seen the declaration counts a small deletion.
+        broker.value("[exit(Pid, kill) || Pid <- [whereis('rmqcluster_purges')], is_pid(Pid)]")
+        purge_detector.start(broker.ctl.read_json)
+        broker.await_value(True, "erlang:trace_info({rabbit_amqqueue, purge, 1}, meta) =:= {meta, whereis('rmqcluster_purges')}")
+        channel.queue_purge(f"lost_{kind}")
+        for _ in range(2):
+            channel.basic_publish("", f"lost_{kind}", b"")
+        channel.queue_delete(f"lost_{kind}")
+
+    broker.shows({("purge", USER, 3), ("deletion", USER, 2)}, losses)
+
+
+def test_refused_logins_and_declarations_can_be_counted(broker):
+    causes = set()
+
+    def refusals():
+        [member] = Sampler(broker.ctl.read_json, broker.node).take(weigh_queues=False).members
+        causes.update((refusal.cause, refusal.client.account) for refusal in member.refusals or ())
+        return causes
+
+    refusals()
+    with suppress(AMQPError), broker.channel(password="wrong"):
+        pass
+    with suppress(AMQPError), broker.channel() as channel:
+        fill(channel, "refused", "classic")
+        fill(channel, "refused", "quorum")
+
+    broker.shows({("login", USER), ("precondition_failed", USER)}, refusals)
+
+
+def test_a_temporary_queue_s_record_can_be_found_and_removed_on_a_condition(broker):
+    code = """Queue = queue(Q), rmqcluster_janitor:mark_boot(),
+              [lists:member(Queue, rmqcluster_janitor:select_queues(node(), '$_')),
+               rmqcluster_janitor:recorded_pid(Queue) =:= amqqueue:get_pid(Queue),
+               rmqcluster_janitor:looked_after([Queue]) =:= [Queue],
+               rmqcluster_janitor_peer:remove_record(amqqueue:set_pid(Queue, self())),
+               rmqcluster_janitor_peer:remove_record(Queue), rmqcluster_janitor:recorded_pid(Queue)]"""
+    with broker.channel() as channel:
+        channel.queue_declare("temporary", exclusive=True)
+        channel.queue_bind("temporary", "amq.fanout")
+
+        assert broker.value(code, Q="temporary") == [True, True, True, "gone", "removed", "none"]
+
+
+def test_a_cancelled_consumer_can_be_noticed_and_disconnected(broker):
+    listen = """register(listener, spawn(fun() ->
+                    rmqcluster_janitor_clients:new(), rmqcluster_janitor_clients:keep_listening(),
+                    timer:sleep(infinity) end))"""
+    listens = "lists:member(rmqcluster_janitor_clients, gen_event:which_handlers(rabbit_event))"
+    free = "rmqcluster_janitor_clients:free(#{name(Q) => true}, 0), length(rabbit_networking:connections())"
+    broker.value(listen)
+    try:
+        broker.await_value(True, listens)
+        with pytest.raises(AMQPError, match="lost with its cluster member"), broker.channel() as channel:  # noqa: PT012
+            fill(channel, "cancelled", "classic")
+            channel.basic_consume("cancelled", print)
+            broker.value("exit(server(Q), shutdown), rabbit_amqqueue:internal_delete(queue(Q), <<>>)", Q="cancelled")
+            broker.shows(0, lambda: channel.connection.process_data_events(0.1) or broker.value(free, Q="cancelled"))
+    finally:
+        broker.value("exit(whereis(listener), kill)")
+
+
+def test_a_channel_can_be_reminded_of_a_queue_s_leader(broker):
+    code = "[rmqcluster_janitor_leaders:remind(Led) || {N, _} = Led <- rmqcluster_janitor_leaders:led_by(node()), N =:= name(Q)]"
+    with broker.channel() as channel:
+        fill(channel, "reminded", "quorum", 1)
+
+        assert broker.value(code, Q="reminded") == [True]
+
+        fill(channel, "reminded", "quorum", 1)
+        assert len(receive(channel, "reminded", 2)) == 2
+
+
+@pytest.fixture
+def fence(broker):
+    """Keeps clients out of the virtual host, and returns the function that lets them in."""
+
+    def lift():
+        broker.value("rmqcluster_fence:lift()")
+
+    broker.value("rmqcluster_fence:raise_gate(#{vhost => VHost, wave => []}), true", VHost=VHOST)
+    yield lift
+    lift()
+
+
+WAITING = """length([Pid || Pid <- processes(), {current_function, {Module, wait_at, _}} <- [process_info(Pid, current_function)],
+                 lists:member(Module, [rmqcluster_fence, rmqcluster_logins])])"""
+
+
+def log_in(broker, protocol):
+    """Begin a client's login, and return the client and the answer that lets it work."""
+    if protocol == "mqtt":
+        return other_protocols.mqtt_login(broker.ports["mqtt"], VHOST, USER, PASSWORD), other_protocols.MQTT_ACCEPTED
+    if protocol == "amqp10":
+        port = broker.rig.settings.amqp_port
+        return other_protocols.amqp10_login(port, VHOST, USER, PASSWORD), other_protocols.AMQP_OPEN
+    client = other_protocols.Peer(broker.ports["stomp"])
+    client.send(f"CONNECT\naccept-version:1.2\nhost:{VHOST}\nlogin:{USER}\npasscode:{PASSWORD}\n\n\0".encode())
+    return client, b"CONNECTED"
+
+
+@pytest.mark.parametrize("protocol", ["mqtt", "amqp10", "stomp"])
+def test_a_login_of_another_protocol_can_be_held_back(broker, fence, protocol):
+    client, welcome = log_in(broker, protocol)
+    with closing(client):
+        broker.await_value(1, WAITING)
+        fence()
+        client.expect(welcome)
+
+
+def test_the_opening_of_a_channel_can_be_held_back(broker, fence):
+    def declare():
+        with broker.channel() as channel:
+            fill(channel, "fenced", "quorum")
+
+    with ThreadPoolExecutor(1) as pool:
+        declaring = pool.submit(declare)
+        try:
+            broker.await_value(1, WAITING)
+        finally:
+            fence()
+        declaring.result()
+
+
+def test_a_shovel_shows_the_virtual_hosts_that_it_uses(broker):
+    uri = f"amqp://{USER}:{PASSWORD}@/{VHOST}"
+    shovel = {"src-uri": uri, "src-queue": "shovelled", "dest-uri": uri, "dest-queue": "arrived"}
+    code = 'rabbit_runtime_parameters:set(VHost, <<"shovel">>, <<"s">>, maps:to_list(Shovel), none)'
+    described = "[[VHost, Restarts] || {VHost, #{restarts := Restarts}} <- rmqcluster_shovels:describe()]"
+
+    assert broker.value(code, VHost=VHOST, Shovel=shovel) == "ok"
+    try:
+        broker.await_value([[VHOST, True]], described)
+    finally:
+        broker.value('rabbit_runtime_parameters:clear(VHost, <<"shovel">>, <<"s">>, <<"test">>)', VHost=VHOST)

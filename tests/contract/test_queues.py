@@ -1,0 +1,149 @@
+"""The state of classic and quorum queues, the choice of a type, and what the inspection and the meter read."""
+
+import time
+
+import pika
+import pytest
+
+from rmqcluster.broker.node import mover
+from rmqcluster.broker.workload.sampler import Sampler
+from tests.contract.broker import USER, VHOST, fill, receive
+
+pytestmark = [pytest.mark.release, pytest.mark.xdist_group("contract")]
+HOUR_MS = 3_600_000
+KEEPS_DEAD_LETTERS = {
+    "x-dead-letter-exchange": "nowhere",
+    "x-dead-letter-strategy": "at-least-once",
+    "x-overflow": "reject-publish",
+}
+BODY_SIZES = """in_queue(Q, fun(State) ->
+    #{lanes := Lanes, irregular := Others, ready := Ready, total := Total} = rmqcluster_fifo:messages(State),
+    Messages = lists:append([Back ++ Front || {_, Back, Front} <- Lanes] ++ Others),
+    [Ready, Total, length(lists:usort([rmqcluster_fifo:index(M) || M <- Messages])),
+     lists:usort([rmqcluster_fifo:body_bytes(M) || M <- Messages])] end)"""
+
+
+def test_a_quorum_queue_shows_its_ready_held_returned_and_dead_messages(broker):
+    with broker.channel() as channel:
+        fill(channel, "mixed", "quorum", 5, KEEPS_DEAD_LETTERS)
+        fill(channel, "mixed", "quorum", 2, KEEPS_DEAD_LETTERS, priority=9)
+        dead, returned, _ = (channel.basic_get("mixed")[0].delivery_tag for _ in range(3))
+        channel.basic_reject(dead, requeue=False)
+        channel.basic_reject(returned, requeue=True)
+
+        broker.await_value([4, 7, 7, [len("message 0")]], BODY_SIZES, Q="mixed")
+
+
+def test_a_quorum_queue_shows_a_message_that_is_not_due_yet(broker):
+    with broker.channel() as channel:
+        fill(channel, "delayed", "quorum", 1, headers={"x-opt-delivery-time": round(1000 * time.time()) + HOUR_MS})
+
+    assert broker.value(BODY_SIZES, Q="delayed")[1:] == [1, 1, [len("message 0")]]
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_a_queue_shows_its_consumers_and_when_its_messages_expire(broker, kind):
+    code = """#{held := Held, ready := Ready, users := Users} = rmqcluster_survey:sample(queue(Q)),
+              [[Ms div 600000 || {_, Ms} <- Held], lists:usort([Ms div 600000 || Ms <- Ready]),
+               [rmqcluster_survey:is_stoppable(User) || User <- Users]]"""
+    with broker.channel() as channel:
+        fill(channel, f"expiring_{kind}", kind, 3, {"x-message-ttl": HOUR_MS - 1000})
+        receive(channel, f"expiring_{kind}", 2)
+
+        assert broker.value(code, Q=f"expiring_{kind}") == [[5, 5], [5], [True]]
+
+
+@pytest.mark.parametrize(("source", "target"), [("classic", "quorum"), ("quorum", "classic")])
+def test_messages_move_between_queues_inside_the_broker(broker, source, target):
+    with broker.channel() as channel:
+        fill(channel, f"from_{source}", source, 3, message_id="kept")
+        fill(channel, f"to_{target}", target)
+
+        moved = mover.MoveSlice.of(broker.ctl.read_json(mover.expression(VHOST, f"from_{source}", f"to_{target}", 3)))
+
+        assert (moved.messages, moved.stop_code) == (3, None)
+        assert [(properties.message_id, body) for _, properties, body in receive(channel, f"to_{target}", 3)] == [
+            ("kept", f"message {number}".encode()) for number in range(3)
+        ]
+
+
+def test_a_boot_step_can_choose_the_type_of_a_declared_queue(broker):
+    with broker.channel() as channel:
+        fill(channel, "was_classic", "classic")
+        channel.queue_declare("was_classic", durable=True)
+        channel.queue_declare("by_priority", durable=True, arguments={"x-max-priority": 5})
+        channel.queue_declare("plain", durable=True)
+
+    assert broker.value("[amqqueue:get_type(queue(Q)) || Q <- Qs]", Qs=["was_classic", "by_priority", "plain"]) == [
+        "rabbit_classic_queue",
+        "rabbit_classic_queue",
+        "rabbit_quorum_queue",
+    ]
+
+
+def test_the_prefetch_of_a_running_consumer_can_be_changed(broker):
+    held = "in_queue(Q, fun(State) -> [map_size(Held) || {_, _, Held} <- rmqcluster_fifo:consumers(State)] end)"
+    with broker.channel() as channel:
+        fill(channel, "prefetched", "quorum", 5)
+        channel.basic_qos(prefetch_count=1, global_qos=True)
+        channel.basic_consume("prefetched", print)
+        broker.await_value([1], held, Q="prefetched")
+
+        channel.basic_qos(prefetch_count=3, global_qos=True)
+
+        broker.await_value([3], held, Q="prefetched")
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum", "stream"])
+def test_the_inspection_finds_the_leader_replicas_and_messages_of_a_queue(broker, kind):
+    def inspected():
+        queues = broker.ctl.replicas.look().queues
+        return [(queue.kind, queue.leader, queue.online, queue.messages) for queue in queues if queue.name == name]
+
+    name = f"inspected_{kind}"
+    with broker.channel() as channel:
+        fill(channel, name, kind, 3)
+
+    broker.shows([(kind, broker.node, {broker.node}, 3)], inspected)
+
+
+def test_the_inspection_finds_every_part_of_a_sound_broker_working(broker):
+    with broker.channel() as channel:
+        fill(channel, "weighed", "quorum", 3)
+
+    report = broker.ctl.replicas.queues(with_disks=True)
+
+    assert (report.members, report.running) == ({broker.node}, {broker.node})
+    assert (report.down_parts, report.without_type_choice, report.unlisted) == ((), frozenset(), frozenset())
+    assert report.repair_tries is not None
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_the_meter_finds_who_holds_the_messages_of_a_queue(broker, kind):
+    def metered():
+        return [
+            (queue.ready, queue.consumers, [(held.client.account, held.messages) for held in queue.holders if held.client])
+            for queue in Sampler(broker.ctl.read_json, broker.node).take(weigh_queues=False).queues
+            if queue.name == f"metered_{kind}" and queue.head_expires
+        ]
+
+    with broker.channel() as channel:
+        fill(channel, f"metered_{kind}", kind, 5, expiration=str(HOUR_MS))
+        receive(channel, f"metered_{kind}", 2)
+
+        broker.shows([(3, 1, [(USER, 2)])], metered)
+
+
+def test_the_meter_finds_a_broker_s_resources_and_its_clients_rates(broker):
+    def metered():
+        channel.basic_publish("", "rated", b"", pika.BasicProperties(delivery_mode=2))
+        sample = Sampler(broker.ctl.read_json, broker.node).take(weigh_queues=True)
+        [member] = sample.members
+        unknown = [name for name in ("disk_free", "memory_used", "log_bytes", "descriptors") if not getattr(member, name)]
+        weighed = any(footprint.disk_bytes for footprint in member.footprints or ())
+        return member.unread, unknown, weighed, [client.account for client in sample.clients if client.publish_rate]
+
+    with broker.channel() as channel:
+        fill(channel, "rated", "quorum")
+
+        broker.shows((frozenset(), [], True, [USER]), metered)
