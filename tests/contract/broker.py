@@ -1,7 +1,7 @@
 """The broker on which the contract is tried, with every function of our Erlang modules within reach."""
 
 import re
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pika
 
@@ -51,11 +51,9 @@ class Broker:
             seen[0] = read()
             return seen[0] == expected
 
-        try:
+        with suppress(AssertionError):
             wait_until(matches, PATIENCE_SECONDS, "the expected value")
-        except AssertionError:
-            assert seen[0] == expected
-            raise
+        assert seen[0] == expected, f"got {seen[0]!r}, and not {expected!r}"
 
     def await_value(self, expected, code, **variables):
         self.shows(expected, lambda: self.value(code, **variables))
@@ -64,7 +62,9 @@ class Broker:
         """Move the entries of a quorum queue's log from memory to its segment files."""
         self.value("ra_log_wal:force_roll_over(wal()), true")
         self.shows(True, lambda: any(self.directory_of(name).glob("*.segment")))
-        self.value("_ = ra_log_segment_writer:await(segment_writer()), {ok, _, _} = ra:members(server(Q)), true", Q=name)
+        self.value(
+            "_ = ra_log_segment_writer:await(segment_writer()), {ok, _, _} = ra:members(server(Q)), true", Q=name
+        )
 
     def directory_of(self, name):
         code = """UId = ra_directory:uid_of(quorum_queues, element(1, server(Q))),

@@ -17,7 +17,10 @@ def broker(needs_broker):
         patch.setattr(boot_step, "write", lambda directory, boot, _: write_script(directory, boot, known))
         ports = dict(zip(("mqtt", "stomp"), free_ports(2), strict=True))
         settings = [f"{protocol}.listeners.tcp.1 = 127.0.0.1:{port}" for protocol, port in ports.items()]
-        settings += ["collect_statistics_interval = 500", "quorum_queue.continuous_membership_reconciliation.enabled = false"]
+        settings += [
+            "collect_statistics_interval = 500",
+            "quorum_queue.continuous_membership_reconciliation.enabled = false",
+        ]
         (rig.base / "conf.d" / "70-contract.conf").write_text("\n".join([*settings, ""]))
         (rig.base / "enabled_plugins").write_text(f"[{','.join(f'rabbitmq_{name}' for name in PLUGINS)}].\n")
         rig.start_ready()

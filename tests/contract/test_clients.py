@@ -25,7 +25,9 @@ def test_a_purge_and_a_deletion_can_be_traced_with_their_account_and_count(broke
         # Only a detector that has not seen the declaration counts a small deletion.
         broker.value("[exit(Pid, kill) || Pid <- [whereis('rmqcluster_purges')], is_pid(Pid)]")
         purge_detector.start(broker.ctl.read_json)
-        broker.await_value(True, "erlang:trace_info({rabbit_amqqueue, purge, 1}, meta) =:= {meta, whereis('rmqcluster_purges')}")
+        broker.await_value(
+            True, "erlang:trace_info({rabbit_amqqueue, purge, 1}, meta) =:= {meta, whereis('rmqcluster_purges')}"
+        )
         channel.queue_purge(f"lost_{kind}")
         for _ in range(2):
             channel.basic_publish("", f"lost_{kind}", b"")

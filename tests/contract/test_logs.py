@@ -18,7 +18,9 @@ FIRST_MARK = """#{marks := Marks} = map_get(element(1, server(Q)), rmqcluster_st
 
 @pytest.mark.parametrize("place", ["memory", "files"])
 def test_messages_are_read_from_a_log_and_written_to_another(broker, place):
-    restore = """rmqcluster_backup_enqueue:write(queue(To), Records, #{<<"grace_ms">> => 0, <<"had_consumers">> => true})"""
+    restore = (
+        """rmqcluster_backup_enqueue:write(queue(To), Records, #{<<"grace_ms">> => 0, <<"had_consumers">> => true})"""
+    )
     with broker.channel() as channel:
         fill(channel, f"saved_{place}", "quorum", 3, headers={"kept": 1}, expiration="3600000")
         fill(channel, f"restored_{place}", "quorum")

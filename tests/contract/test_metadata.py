@@ -9,7 +9,7 @@ from rmqcluster.cluster.core import versions
 from tests.contract.broker import USER, VHOST, fill
 
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("contract")]
-NAMES = "lists:sort([N || Q <- {}, {{resource, _, queue, <<\"listed_\", N/binary>>}} <- [amqqueue:get_name(Q)]])"
+NAMES = 'lists:sort([N || Q <- {}, {{resource, _, queue, <<"listed_", N/binary>>}} <- [amqqueue:get_name(Q)]])'
 
 
 def test_an_imported_parameter_is_read_back(broker):
@@ -39,7 +39,9 @@ def test_a_parameter_has_one_value_however_it_is_written(broker, first, second):
 
 
 def test_a_parameter_may_be_as_large_as_our_parts(broker):
-    code = 'rmqcluster_parameters:set(<<"large">>, binary:copy(<<"x">>, Size)), rmqcluster_parameters:clear(<<"large">>)'
+    code = (
+        'rmqcluster_parameters:set(<<"large">>, binary:copy(<<"x">>, Size)), rmqcluster_parameters:clear(<<"large">>)'
+    )
 
     assert broker.value(code, Size=large_parameters.BYTES_MAX) == "ok"
 
@@ -113,7 +115,9 @@ def test_the_export_has_what_clients_have_declared(broker):
         return [[row[field] for field in names] for row in rows[section] if row[key] == name]
 
     assert fields("queues", "exported", "vhost", "type", "durable") == [[VHOST, "quorum", True]]
-    assert fields("exchanges", "exported", "type", "durable", "auto_delete", "internal") == [["topic", True, False, True]]
+    assert fields("exchanges", "exported", "type", "durable", "auto_delete", "internal") == [
+        ["topic", True, False, True]
+    ]
     assert fields("bindings", "exported", "destination", "routing_key", key="source") == [["exported", "a.#"]]
     assert fields("permissions", USER, "vhost", "read", key="user") == [[VHOST, ".*"]]
     assert fields("global_parameters", "exported", "value") == [[{"number": 1}]]

@@ -11,34 +11,35 @@ from tests.contract.broker import USER, VHOST, fill, receive
 
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("contract")]
 HOUR_MS = 3_600_000
+BULKY = {"padding": "x" * 3000}
 KEEPS_DEAD_LETTERS = {
     "x-dead-letter-exchange": "nowhere",
     "x-dead-letter-strategy": "at-least-once",
     "x-overflow": "reject-publish",
 }
-BODY_SIZES = """in_queue(Q, fun(State) ->
+COUNTS_AND_KILOBYTES = """in_queue(Q, fun(State) ->
     #{lanes := Lanes, irregular := Others, ready := Ready, total := Total} = rmqcluster_fifo:messages(State),
     Messages = lists:append([Back ++ Front || {_, Back, Front} <- Lanes] ++ Others),
     [Ready, Total, length(lists:usort([rmqcluster_fifo:index(M) || M <- Messages])),
-     lists:usort([rmqcluster_fifo:body_bytes(M) || M <- Messages])] end)"""
+     lists:usort([rmqcluster_fifo:body_bytes(M) div 1000 || M <- Messages])] end)"""
 
 
 def test_a_quorum_queue_shows_its_ready_held_returned_and_dead_messages(broker):
     with broker.channel() as channel:
-        fill(channel, "mixed", "quorum", 5, KEEPS_DEAD_LETTERS)
-        fill(channel, "mixed", "quorum", 2, KEEPS_DEAD_LETTERS, priority=9)
+        fill(channel, "mixed", "quorum", 5, KEEPS_DEAD_LETTERS, headers=BULKY)
+        fill(channel, "mixed", "quorum", 2, KEEPS_DEAD_LETTERS, headers=BULKY, priority=9)
         dead, returned, _ = (channel.basic_get("mixed")[0].delivery_tag for _ in range(3))
         channel.basic_reject(dead, requeue=False)
         channel.basic_reject(returned, requeue=True)
 
-        broker.await_value([4, 7, 7, [len("message 0")]], BODY_SIZES, Q="mixed")
+        broker.await_value([4, 7, 7, [3]], COUNTS_AND_KILOBYTES, Q="mixed")
 
 
 def test_a_quorum_queue_shows_a_message_that_is_not_due_yet(broker):
     with broker.channel() as channel:
-        fill(channel, "delayed", "quorum", 1, headers={"x-opt-delivery-time": round(1000 * time.time()) + HOUR_MS})
+        fill(channel, "delayed", "quorum", 1, headers=BULKY | {"x-opt-delivery-time": round(1000 * time.time()) + HOUR_MS})
 
-    assert broker.value(BODY_SIZES, Q="delayed")[1:] == [1, 1, [len("message 0")]]
+    assert broker.value(COUNTS_AND_KILOBYTES, Q="delayed")[1:] == [1, 1, [3]]
 
 
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
@@ -122,7 +123,11 @@ def test_the_inspection_finds_every_part_of_a_sound_broker_working(broker):
 def test_the_meter_finds_who_holds_the_messages_of_a_queue(broker, kind):
     def metered():
         return [
-            (queue.ready, queue.consumers, [(held.client.account, held.messages) for held in queue.holders if held.client])
+            (
+                queue.ready,
+                queue.consumers,
+                [(held.client.account, held.messages) for held in queue.holders if held.client],
+            )
             for queue in Sampler(broker.ctl.read_json, broker.node).take(weigh_queues=False).queues
             if queue.name == f"metered_{kind}" and queue.head_expires
         ]
@@ -139,7 +144,9 @@ def test_the_meter_finds_a_broker_s_resources_and_its_clients_rates(broker):
         channel.basic_publish("", "rated", b"", pika.BasicProperties(delivery_mode=2))
         sample = Sampler(broker.ctl.read_json, broker.node).take(weigh_queues=True)
         [member] = sample.members
-        unknown = [name for name in ("disk_free", "memory_used", "log_bytes", "descriptors") if not getattr(member, name)]
+        unknown = [
+            name for name in ("disk_free", "memory_used", "log_bytes", "descriptors") if not getattr(member, name)
+        ]
         weighed = any(footprint.disk_bytes for footprint in member.footprints or ())
         return member.unread, unknown, weighed, [client.account for client in sample.clients if client.publish_rate]
 
