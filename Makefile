@@ -36,7 +36,7 @@ export RABBITMQ ?= auto
 .DEFAULT_GOAL := help
 .PHONY: help setup client demo-setup tools all up down restart clean status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster postgres-create-db \
-	postgres-drop-db demo test-quick test test-slow test-smoke test-failover test-swarm test-versions test-matrix test-page test-all \
+	postgres-drop-db demo test-quick test test-slow test-smoke test-failover test-swarm test-contract test-versions test-matrix test-page test-all \
 	lint xref bench sim chaos mutants past-faults docs
 
 help: ## show this list
@@ -150,6 +150,9 @@ test-slow: setup ## what make test FULL=1 leaves out: more schedules, and varian
 
 test-smoke: setup ## one upgrade, switch to TLS, rotation, conversion and restore on three members
 	@$(PYTHON) -m pytest --exitfirst --durations=5 tests/robustness/test_smoke.py
+
+test-contract: setup ## try what we assume of RabbitMQ's internals on one broker, within two minutes (RABBITMQ=4.2, or RMQCLUSTER_RABBITMQ_DIR=)
+	@$(PYTHON) -m pytest --tb=line tests/contract
 
 test-versions: setup ## form, fail over, replace a disk, run client and tasks on each RabbitMQ (VERSIONS="3.10 3.13 4.1 4.2")
 	@$(if $(filter 3.10,$(or $(VERSIONS),3.10)),RABBITMQ=3.10 scripts/setup.sh packages)

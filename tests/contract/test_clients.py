@@ -87,7 +87,8 @@ def test_a_cancelled_consumer_can_be_noticed_and_disconnected(broker):
 
 
 def test_a_channel_can_be_reminded_of_a_queue_s_leader(broker):
-    code = "[rmqcluster_janitor_leaders:remind(Led) || {N, _} = Led <- rmqcluster_janitor_leaders:led_by(node()), N =:= name(Q)]"
+    code = """[rmqcluster_janitor_leaders:remind(Led)
+                  || {Name, _} = Led <- rmqcluster_janitor_leaders:led_by(node()), Name =:= name(Q)]"""
     with broker.channel() as channel:
         fill(channel, "reminded", "quorum", 1)
 
@@ -109,7 +110,7 @@ def fence(broker):
     lift()
 
 
-WAITING = """length([Pid || Pid <- processes(), {current_function, {Module, wait_at, _}} <- [process_info(Pid, current_function)],
+WAITING = """length([Pid || Pid <- processes(), {_, {Module, wait_at, _}} <- [process_info(Pid, current_function)],
                  lists:member(Module, [rmqcluster_fence, rmqcluster_logins])])"""
 
 

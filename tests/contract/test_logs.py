@@ -9,8 +9,9 @@ pytestmark = [pytest.mark.release, pytest.mark.xdist_group("contract")]
 SAVE = """Indexes = in_queue(Q, fun(State) -> #{lanes := Lanes} = rmqcluster_fifo:messages(State),
               lists:sort([rmqcluster_fifo:index(M) || {_, Back, Front} <- Lanes, M <- Back ++ Front]) end),
           Entries = rmqcluster_backup_log:entries(server(Q), Indexes),
-          Records = rmqcluster_backup_records:split(iolist_to_binary([rmqcluster_backup_records:of_message(
-              rmqcluster_backup_quorum:message(rmqcluster_backup_quorum:command(map_get(I, Entries)))) || I <- Indexes]))"""
+          Commands = [rmqcluster_backup_quorum:command(map_get(Index, Entries)) || Index <- Indexes],
+          Records = rmqcluster_backup_records:split(iolist_to_binary(
+              [rmqcluster_backup_records:of_message(rmqcluster_backup_quorum:message(C)) || C <- Commands]))"""
 FIRST_MARK = """#{marks := Marks} = map_get(element(1, server(Q)), rmqcluster_stale_identity:replicas()),
                 UId = ra_directory:uid_of(quorum_queues, element(1, server(Q))),
                 [lists:keymember(first, 1, Marks), is_tuple(rmqcluster_stale_identity:entry(UId, 1))]"""
@@ -95,11 +96,11 @@ def test_a_full_log_waits_in_the_mailbox_of_the_segment_writer(broker):
 
 
 def test_the_failure_detector_takes_heartbeats_and_shows_the_last(broker):
-    beat = "gen_server:cast(aten_sink, {hb, slow@localhost}), is_pid(whereis(ra_systems_sup))"
+    beat = "gen_server:cast(aten_sink, {hb, node()}), is_pid(whereis(ra_systems_sup))"
 
-    assert not broker.value("rmqcluster_janitor_backlog:is_late(slow@localhost)")
+    assert not broker.value("rmqcluster_janitor_backlog:is_late(node())")
     assert broker.value(f"{beat}, timer:sleep(10), {beat}")
-    broker.await_value(True, "rmqcluster_janitor_backlog:is_late(slow@localhost)")
+    broker.await_value(True, "rmqcluster_janitor_backlog:is_late(node())")
 
 
 def test_a_stream_takes_entries_at_a_chosen_offset(broker):

@@ -37,7 +37,13 @@ def test_a_quorum_queue_shows_its_ready_held_returned_and_dead_messages(broker):
 
 def test_a_quorum_queue_shows_a_message_that_is_not_due_yet(broker):
     with broker.channel() as channel:
-        fill(channel, "delayed", "quorum", 1, headers=BULKY | {"x-opt-delivery-time": round(1000 * time.time()) + HOUR_MS})
+        fill(
+            channel,
+            "delayed",
+            "quorum",
+            1,
+            headers=BULKY | {"x-opt-delivery-time": round(1000 * time.time()) + HOUR_MS},
+        )
 
     assert broker.value(COUNTS_AND_KILOBYTES, Q="delayed")[1:] == [1, 1, [3]]
 
@@ -105,7 +111,7 @@ def test_the_inspection_finds_the_leader_replicas_and_messages_of_a_queue(broker
     with broker.channel() as channel:
         fill(channel, name, kind, 3)
 
-    broker.shows([(kind, broker.node, {broker.node}, 3)], inspected)
+    broker.shows([(kind, broker.node, set() if kind == "classic" else {broker.node}, 3)], inspected)
 
 
 def test_the_inspection_finds_every_part_of_a_sound_broker_working(broker):
@@ -133,7 +139,7 @@ def test_the_meter_finds_who_holds_the_messages_of_a_queue(broker, kind):
         ]
 
     with broker.channel() as channel:
-        fill(channel, f"metered_{kind}", kind, 5, expiration=str(HOUR_MS))
+        fill(channel, f"metered_{kind}", kind, 5, {"x-dead-letter-exchange": "nowhere"}, expiration=str(HOUR_MS))
         receive(channel, f"metered_{kind}", 2)
 
         broker.shows([(3, 1, [(USER, 2)])], metered)
