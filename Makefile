@@ -152,7 +152,7 @@ test-smoke: setup ## one upgrade, switch to TLS, rotation, conversion and restor
 	@$(PYTHON) -m pytest --exitfirst --durations=5 tests/robustness/test_smoke.py
 
 test-contract: setup ## try what we assume of RabbitMQ's internals on one broker, within two minutes (RABBITMQ=4.2, or RMQCLUSTER_RABBITMQ_DIR=)
-	@$(PYTHON) -m pytest --tb=line tests/contract
+	@$(PYTHON) -m pytest --tb=short tests/contract
 
 test-versions: setup ## form, fail over, replace a disk, run client and tasks on each RabbitMQ (VERSIONS="3.10 3.13 4.1 4.2")
 	@$(if $(filter 3.10,$(or $(VERSIONS),3.10)),RABBITMQ=3.10 scripts/setup.sh packages)

@@ -81,11 +81,12 @@ class Broker:
             yield channel
 
 
-def fill(channel, name, kind, count=0, arguments=None, **properties):
-    """Declare a durable queue, and publish the bodies "message 0" and so on."""
+def fill(channel, name, kind, count=0, arguments=None, size=0, **properties):
+    """Declare a durable queue, and publish the bodies "message 0" and so on, padded to `size`."""
     channel.queue_declare(name, durable=True, arguments={"x-queue-type": kind, **(arguments or {})})
     for number in range(count):
-        channel.basic_publish("", name, f"message {number}", pika.BasicProperties(delivery_mode=2, **properties))
+        body = f"message {number}".ljust(size)
+        channel.basic_publish("", name, body, pika.BasicProperties(delivery_mode=2, **properties))
 
 
 def receive(channel, name, count, arguments=None):

@@ -11,7 +11,6 @@ from tests.contract.broker import USER, VHOST, fill, receive
 
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("contract")]
 HOUR_MS = 3_600_000
-BULKY = {"padding": "x" * 3000}
 KEEPS_DEAD_LETTERS = {
     "x-dead-letter-exchange": "nowhere",
     "x-dead-letter-strategy": "at-least-once",
@@ -26,8 +25,8 @@ COUNTS_AND_KILOBYTES = """in_queue(Q, fun(State) ->
 
 def test_a_quorum_queue_shows_its_ready_held_returned_and_dead_messages(broker):
     with broker.channel() as channel:
-        fill(channel, "mixed", "quorum", 5, KEEPS_DEAD_LETTERS, headers=BULKY)
-        fill(channel, "mixed", "quorum", 2, KEEPS_DEAD_LETTERS, headers=BULKY, priority=9)
+        fill(channel, "mixed", "quorum", 5, KEEPS_DEAD_LETTERS, size=3000)
+        fill(channel, "mixed", "quorum", 2, KEEPS_DEAD_LETTERS, size=3000, priority=9)
         dead, returned, _ = (channel.basic_get("mixed")[0].delivery_tag for _ in range(3))
         channel.basic_reject(dead, requeue=False)
         channel.basic_reject(returned, requeue=True)
@@ -42,7 +41,8 @@ def test_a_quorum_queue_shows_a_message_that_is_not_due_yet(broker):
             "delayed",
             "quorum",
             1,
-            headers=BULKY | {"x-opt-delivery-time": round(1000 * time.time()) + HOUR_MS},
+            size=3000,
+            headers={"x-opt-delivery-time": round(1000 * time.time()) + HOUR_MS},
         )
 
     assert broker.value(COUNTS_AND_KILOBYTES, Q="delayed")[1:] == [1, 1, [3]]
