@@ -10,24 +10,22 @@ from dataclasses import dataclass
 from rmqcluster.base.commands import Command
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import listed, printable
-from rmqcluster.broker.erlang import asking, called, function, json_call
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.session import Session
 
 FLAG = "rabbitmq_4.0.0"
 VERSION_MIN = 4
-ASK_SECONDS = 15.0
 EVALUATE_SECONDS = 45.0
 STALL_SECONDS = 30.0  # how long the elections may go on without upgrading another queue
 VAIN_ROUNDS_MAX = 2  # rounds of elections in a row that upgrade no queue; one may fail because a replica lags
 POLL_SECONDS = 1.0
 NAMED_MAX = 10
 
-_MEMBERS = called(function("khepri/members"))
-_ASK = asking(function("replicas/replica_versions"), ASK_SECONDS)
-READ = json_call(function("replicas/machine_versions"), _MEMBERS, _ASK, VERSION_MIN, "false")
-ELECT = json_call(function("replicas/machine_versions"), _MEMBERS, _ASK, VERSION_MIN, "true")
+_VERSIONS = Modules("rmqcluster_machine_versions")
+READ = _VERSIONS.call("behind", VERSION_MIN, "false")
+ELECT = _VERSIONS.call("behind", VERSION_MIN, "true")
 
 
 @dataclass(frozen=True, slots=True)

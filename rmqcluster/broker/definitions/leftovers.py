@@ -9,7 +9,7 @@ exchanges, are found by `comparison.py`.
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from rmqcluster.broker.erlang import as_json, function
+from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.erlang.modules import Modules
 
 TAG = "rmqcluster"
@@ -18,8 +18,6 @@ REMOVE_SECONDS = 60.0
 # queue's name.
 Thing = tuple[str, str, str]
 
-# An Erlang function that returns the stamp and the provisioned things that still exist.
-EXPRESSION = function("definitions/provisioned")
 _LEFTOVERS = Modules("rmqcluster_leftovers")
 
 

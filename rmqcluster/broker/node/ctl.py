@@ -36,6 +36,7 @@ from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
 from rmqcluster.broker.erlang import as_json, called, direct_call, evaluator, function, json_call, quoted
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.node import orphaned_calls
 from rmqcluster.broker.node.view_socket import NotOpen, ViewSocket
 from rmqcluster.broker.replicas import federation
@@ -63,7 +64,7 @@ _FACTS = json_call(function("node/facts"), f"<<{quoted(FOUNDING_VHOST)}>>")
 _DEFAULT_VHOST = function("node/set_default_vhost")
 _CLOSE_SOCKETS = called(function("node/close_sockets")) + "."
 _UNLINKED = function("node/unlinked")
-_IGNORE_PARTITIONS = json_call(function("khepri/ignore_partitions"))
+_IGNORE_PARTITIONS = Modules("rmqcluster_partitions").call("ignore")
 _REASON_LIMIT = 300
 
 # Returns the time until the calling thread's deadline from `within`.

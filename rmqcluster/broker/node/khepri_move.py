@@ -16,17 +16,16 @@ from dataclasses import dataclass
 from typing import Any
 
 from rmqcluster.base.text import printable
-from rmqcluster.broker.erlang import called, function, json_call, quoted
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.replicas import plugin_tables
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.errors import CommandFailed
 
 SECONDS = 45.0  # the timeout of either expression
 
-_MEMBERS = called(function("khepri/members"))
-_GUARD = called(function("khepri/guard"), "Leader", plugin_tables.ON_NODE)
-READ = json_call(function("khepri/plugins_in_use"), _MEMBERS, plugin_tables.DEFINITION)
-MOVE = json_call(function("khepri/move"), _MEMBERS, plugin_tables.DEFINITION, quoted(f"{_GUARD}."))
+_KHEPRI_MOVE = Modules("rmqcluster_khepri_move")
+READ = _KHEPRI_MOVE.call("plugins_in_use")
+MOVE = _KHEPRI_MOVE.call("move")
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,7 +29,7 @@ _CHUNK_MAGIC = 0x50
 
 @dataclass(frozen=True, slots=True)
 class Break:
-    """A replica's newest break, as stored in its mark. `parts/down_parts.erl` decides whether it still counts."""
+    """A replica's newest break, as stored in its mark. `rmqcluster_down_parts.erl` decides if it still counts."""
 
     evidence: str  # a description for the operator
     index_before: str  # the index file before the break; once retention deletes it, the damage is gone

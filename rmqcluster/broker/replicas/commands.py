@@ -15,7 +15,8 @@ from typing import Protocol, TypeVar
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import listed
-from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
+from rmqcluster.broker.erlang import as_json, json_answer
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.replicas import broker_parts, disks, federation, inspection, stream_coordinator
 from rmqcluster.cluster.core.placement import Replica, Steps
 from rmqcluster.cluster.core.queues import churn, facts, growth
@@ -48,16 +49,9 @@ _IN_TRANSITION = {"booting": "booting", "core_started": "booting", "stopping": "
 # How long `grow` waits for any progress. On 4.3, replicas that are catching up delay the next ones.
 _PROGRESS_SECONDS = 20.0
 
-_MOVE = function("replicas/move_leaders")
-_TRANSFER_LEADERS = json_call(function("replicas/give_up_leaders"))
-RESTART_REPLICAS = json_call(function("replicas/restart_replicas"))
-_ADD_MEMBERS = function("replicas/add_quorum_replicas")
-_ADD_STREAMS = function("replicas/add_stream_replicas")
-_REMOVE_STREAMS = function("replicas/remove_stream_replicas")
-_DELETE_MEMBERS = function("replicas/remove_quorum_replicas")
-_DELETE_STREAMS = function("replicas/forget_stream_replicas")
-_DELETE_QUEUES = function("replicas/delete_queues")
-_WHO_LISTS = function("replicas/who_lists")
+_LEADERS = Modules("rmqcluster_leaders")
+_REPLICAS = Modules("rmqcluster_replicas")
+RESTART_REPLICAS = _REPLICAS.call("restart_stopped")
 
 
 class Tools(Protocol):
@@ -249,9 +243,10 @@ class Replicas:
         self._move(tuple(steps.lead[:NAMES_AT_ONCE]))
         for (kind, node, vhost), names in _grouped(steps.remove[:TAKEN_AT_ONCE]).items():
             if kind is QueueKind.QUORUM:
-                expression = json_call(_DELETE_MEMBERS, as_json(node), as_json([[vhost, name] for name in names]))
+                queues = [[vhost, name] for name in names]
+                expression = _REPLICAS.call("remove_from_queues", as_json(node), as_json(queues))
             else:
-                expression = json_call(_REMOVE_STREAMS, as_json(node), as_json(vhost), as_json(names))
+                expression = _REPLICAS.call("remove_from_streams", as_json(node), as_json(vhost), as_json(names))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
         self._add(steps.add[:TAKEN_AT_ONCE])
 
@@ -267,7 +262,7 @@ class Replicas:
         clients stay connected. It does not wait for the new leaders: a replica that lags refuses, and the queue then
         elects another. It also stops the broker's statistics handler, which would otherwise delay the stop.
         """
-        self._tools.eval_json(_TRANSFER_LEADERS, deadline_seconds=seconds)
+        self._tools.eval_json(_LEADERS.call("give_up"), deadline_seconds=seconds)
 
     def has_unnamed_links(self) -> bool:
         """Tell whether this member runs links of federated exchanges in a cluster that has no name."""
@@ -339,7 +334,7 @@ class Replicas:
     def delete_lost(self, queues: Sequence[QueueFacts]) -> None:
         """Delete these queues, none of whose replicas is left. The caller must have the operator's consent."""
         for chunk in _chunks([[queue.vhost, queue.name] for queue in queues], NAMES_AT_ONCE):
-            self._tools.eval_json(json_call(_DELETE_QUEUES, as_json(chunk)), deadline_seconds=SHRINK_SECONDS)
+            self._tools.eval_json(_REPLICAS.call("delete_lost", as_json(chunk)), deadline_seconds=SHRINK_SECONDS)
 
     def _check_at_rest(self, node: str) -> None:
         """Raise CommandFailed if the broker of `node` is booting or stopping.
@@ -374,7 +369,7 @@ class Replicas:
         for chunk in _chunks(names, NAMES_AT_ONCE):
             if self._monotonic() - shrank_at >= FORGET_SECONDS:
                 raise CommandFailed(f"the replicas on {node} are not being removed. The next attempt continues")
-            expression = json_call(_DELETE_MEMBERS, as_json(node), as_json(chunk))
+            expression = _REPLICAS.call("remove_from_queues", as_json(node), as_json(chunk))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
             latest = self.look()
             if node in latest.running:
@@ -388,7 +383,7 @@ class Replicas:
         coordinator.
         """
         answer = self._tools.read_json(
-            json_call(_WHO_LISTS, as_json(node)), deadline_seconds=inspection.DEADLINE_SECONDS
+            _REPLICAS.call("who_lists", as_json(node)), deadline_seconds=inspection.DEADLINE_SECONDS
         )
         return [str(name) for name in answer] if isinstance(answer, list) else [self._node]
 
@@ -405,12 +400,12 @@ class Replicas:
         quorum_queues = [[queue.vhost, queue.name] for queue in affected if queue.kind is QueueKind.QUORUM]
         for chunk in _chunks(quorum_queues, NAMES_AT_ONCE):
             self._tools.eval_json(
-                json_call(_DELETE_MEMBERS, as_json(node), as_json(chunk)), deadline_seconds=SHRINK_SECONDS
+                _REPLICAS.call("remove_from_queues", as_json(node), as_json(chunk)), deadline_seconds=SHRINK_SECONDS
             )
         streams = [[queue.vhost, queue.name] for queue in affected if queue.kind is QueueKind.STREAM]
         # Run this even without streams, because it also takes the node out of the stream coordinator.
         for chunk in _chunks(streams, NAMES_AT_ONCE) if streams else ([],):
-            expression = json_call(_DELETE_STREAMS, as_json(node), as_json(chunk))
+            expression = _REPLICAS.call("forget_in_streams", as_json(node), as_json(chunk))
             self._tools.eval_json(expression, deadline_seconds=SHRINK_SECONDS)
 
     def _add(self, replicas: Sequence[Replica]) -> dict[ReplicaName, str]:
@@ -420,9 +415,9 @@ class Replicas:
         """
         refusals: dict[ReplicaName, str] = {}
         for (kind, node, vhost), all_names in _grouped(replicas).items():
-            add_function = _ADD_MEMBERS if kind is QueueKind.QUORUM else _ADD_STREAMS
+            add_function = "add_to_queues" if kind is QueueKind.QUORUM else "add_to_streams"
             for names in _chunks(all_names, GROWN_AT_ONCE):
-                expression = json_call(add_function, as_json(node), as_json(vhost), as_json(names))
+                expression = _REPLICAS.call(add_function, as_json(node), as_json(vhost), as_json(names))
                 refusals |= _reasons(self._tools.eval_json(expression, deadline_seconds=GROW_COMMAND_SECONDS), node)
         return refusals
 
@@ -447,7 +442,8 @@ class Replicas:
         for chunk in _chunks(moves, NAMES_AT_ONCE):
             paced_ms = 1000 * PACED_SECONDS * len(chunk) / len(moves)
             moves_json = as_json([[move.vhost, move.name, move.source, move.to] for move in chunk])
-            answer = self._tools.eval_json(json_call(_MOVE, moves_json, int(paced_ms)), deadline_seconds=MOVE_SECONDS)
+            expression = _LEADERS.call("move", moves_json, int(paced_ms))
+            answer = self._tools.eval_json(expression, deadline_seconds=MOVE_SECONDS)
             if answer == "busy":
                 raise CommandFailed("another rebalance of queues is in progress (rebalance_in_progress)")
 

@@ -9,14 +9,16 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from rmqcluster.broker.erlang import asking, called, function, json_answer
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues.facts import MemberDisk
 from rmqcluster.errors import CommandFailed
 
-DEADLINE_SECONDS = 25.0  # 15 s for a member that hangs, plus the time of the tool that evaluates the expression
+_MEMBER_MS = 15_000
+DEADLINE_SECONDS = 25.0  # the wait for a member that hangs, plus the time of the tool that evaluates the expression
 _AVAILABLE_KIB = re.compile(r"\s(\d+)\s+\d+%\s")  # in the output of `df`, the column before the percentage
 
-EXPRESSION = json_answer(called(asking(function("replicas/measure_disk"), seconds=15), "[node() | nodes()]"))
+_DISKS = Modules("rmqcluster_code", "rmqcluster_disks")
+EXPRESSION = _DISKS.call("answers", "[node() | nodes()]", "rmqcluster_disks", "measure", "[]", _MEMBER_MS)
 
 
 def parse(answer: object, node: str) -> dict[str, MemberDisk]:

@@ -10,22 +10,22 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
-from rmqcluster.broker.erlang import called, function, json_answer, json_call
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core import stop_costs
 from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 15.0
 STOP_DELAY_MS = 2000  # the longest that the links may delay a stop
-_EXCHANGE_LINKS = function("federation/exchange_links")
-_KEEP_QUEUES = function("federation/keep_queues")
-_RECONNECT = json_call(function("federation/reconnect"))
-_BEFORE_DRAIN = json_answer(called(_KEEP_QUEUES, _EXCHANGE_LINKS, "false"))
-_KEEP_IN_STOP = called(_KEEP_QUEUES, _EXCHANGE_LINKS, "true")
-BEFORE_STOP = json_answer(_KEEP_IN_STOP)
-GUARD_SIGTERM = called(function("node/before_sigterm"), f"fun() -> {_KEEP_IN_STOP} end", STOP_DELAY_MS)
-SURVEY_LINKS = function("federation/survey")
-SURVEY = json_answer(called(SURVEY_LINKS))
+_FEDERATION = Modules("rmqcluster_federation")
+_RECONNECT = _FEDERATION.call("reconnect")
+_BEFORE_DRAIN = _FEDERATION.call("keep_queues", "false")
+BEFORE_STOP = _FEDERATION.call("keep_queues", "true")
+SURVEY = _FEDERATION.call("survey")
+_GUARD = _FEDERATION.run(f"rmqcluster_federation:guard_sigterm({STOP_DELAY_MS})")
+_UNGUARDED = '"rmqcluster cannot keep the upstream queues of federation links through a SIGTERM: ~0tP"'
+# This never fails, because it precedes the opening of the socket through which a supervisor sees its broker.
+GUARD_SIGTERM = f"try {_GUARD} catch _:GuardFailure -> logger:warning({_UNGUARDED}, [GuardFailure, 14]) end"
 
 
 @dataclass(frozen=True, slots=True)

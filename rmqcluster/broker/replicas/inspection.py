@@ -2,10 +2,9 @@
 
 Whether a replica has caught up is measured in two rounds. In each, every running node reports what its replicas have
 applied. A follower has caught up if it has reached, by the second round, what its leader had applied in the first. All
-nodes are asked in parallel, each for all its replicas at once, so thousands of queues cost two calls per node. Code is
-sent to a node as parsed expressions, never as functions, which run only on nodes with the very same code.
+nodes are asked in parallel, each for all its replicas at once, so thousands of queues cost two calls per node.
 
-How the Erlang code (`erlang/replicas/inspect.erl`) gets its facts:
+How the Erlang code (`erlang/replicas/rmqcluster_inspection*.erl`) gets its facts:
 
 - For replicas of quorum queues, it reads the current counters of `ra:key_metrics` from RabbitMQ 4 on. Before that, it
   queries each replica locally, because the metrics of 3.10 are up to 5 s old.
@@ -38,7 +37,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from rmqcluster.broker.definitions import leftovers, translation
-from rmqcluster.broker.erlang import ON_NODES, called, compiled_if_wide, function, inlined, json_call, quoted
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.replicas import broker_parts, plugin_tables
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport
@@ -51,26 +51,10 @@ from rmqcluster.errors import CommandFailed
 DEADLINE_SECONDS = 40.0
 _EMPTY: frozenset[Any] = frozenset()
 
-_ON_NODE = inlined(
-    function("replicas/inspect_node"), called(function("streams/local_replicas")), "Leading", "Probes", "Counting"
-)
-
-_INSPECT = function("replicas/inspect")
-_ARGUMENTS = (
-    ON_NODES,
-    quoted(f"fun(Leading, Probes, Counting) -> {_ON_NODE} end"),
-    broker_parts.READ,
-    plugin_tables.DEFINITION,
-    leftovers.EXPRESSION,
-    function("parts/stranded_queues"),
-    on_purpose.PARAMETER,
-    MIGRATION,
-    MIGRATION_REPORT,
-)
-INTERPRETED = json_call(_INSPECT, *_ARGUMENTS, "true")
-EXPRESSION = compiled_if_wide(INTERPRETED)
-# Without classic queues and message counts. It runs just before a stop, when compiling would not pay.
-REPLICAS_ONLY = json_call(_INSPECT, *_ARGUMENTS, "false")
+_INSPECTION = Modules("rmqcluster_inspection")
+_PARAMETERS = as_json({"on_purpose": on_purpose.PARAMETER, "journal": MIGRATION, "report": MIGRATION_REPORT})
+EXPRESSION = _INSPECTION.call("report", _PARAMETERS, "true")
+REPLICAS_ONLY = _INSPECTION.call("report", _PARAMETERS, "false")  # without classic queues and message counts
 
 
 def parse(answer: object, node: str) -> QueueReport:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from rmqcluster.base.text import printable
-from rmqcluster.broker.erlang import compiled_if_wide, function, json_call
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.replicas import federation
 from rmqcluster.cluster.core.links import Needs
 
@@ -14,9 +14,7 @@ LABEL_CHARACTERS = 120
 # How long a queue counts as being in use after the last sign of that. When a bad link breaks the brokers' connection,
 # clients are detached from the queue until they next use it.
 IN_USE_SECONDS = 60.0
-EXPRESSION = compiled_if_wide(
-    json_call(function("replicas/needs"), function("replicas/classic_use"), federation.SURVEY_LINKS)
-)
+EXPRESSION = Modules("rmqcluster_needs").call("read")
 
 
 class NeedsReader:

@@ -1,7 +1,7 @@
-"""Asks every member what its plugins store outside the queues: Mnesia tables, and MQTT's retained messages.
+"""Reads what the members' plugins store outside the queues: Mnesia tables, and MQTT's retained messages.
 
-Such data may have only one copy, or be lost in the move to Khepri. This module has the Erlang expression, and the
-parser of its answer. They rely on the following:
+Such data may have only one copy, or be lost in the move to Khepri. This module parses the answers of
+`erlang/khepri/rmqcluster_plugin_tables.erl`. The two rely on the following:
 
 - RabbitMQ migrates to Khepri the tables that a module lists in its attribute `rabbit_mnesia_tables_to_khepri_db`, even
   those of plugins that are not enabled. Its own other tables are indexes, which Khepri builds anew.
@@ -19,15 +19,9 @@ from dataclasses import replace
 from typing import Any
 
 from rmqcluster.base.text import printable
-from rmqcluster.broker.erlang import asking, function
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 
-SECONDS = 8  # how long each member has to answer
 NAME_CHARACTERS = 120
-
-ON_NODE = function("khepri/plugin_tables")
-# An Erlang function that takes a list of members, and returns the answers of those that gave one.
-DEFINITION = asking(ON_NODE, SECONDS)
 
 
 def parse(answers: Mapping[str, Any], members: frozenset[str]) -> PluginData:

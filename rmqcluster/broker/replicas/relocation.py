@@ -6,7 +6,8 @@ from typing import Protocol
 
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import listed
-from rmqcluster.broker.erlang import as_json, called, function, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.replicas import federation, inspection
 from rmqcluster.broker.replicas.commands import DRAIN_SECONDS, RESTART_REPLICAS, Replicas
 from rmqcluster.cluster.core import placement
@@ -23,12 +24,7 @@ COORDINATOR_SECONDS = 60.0
 STOP_SECONDS = 60.0
 _POLL_SECONDS = 0.5
 
-_MARK = json_call(function("node/mark_drained"))
-_CLOSE_CLIENTS = json_call(function("node/close_clients"))
-_FIND_COORDINATOR = function("streams/find_coordinator")
-_PLACE_COORDINATOR = function("streams/place_coordinator")
-_STOP = function("node/leave")
-_COORDINATOR_NEEDS = function("streams/coordinator_needs")
+_RETIREMENT = Modules("rmqcluster_retirement")
 
 Show = Callable[[QueueReport, float], None]  # takes an inspection, and the time at which it began
 
@@ -108,13 +104,13 @@ class Relocation:
             return steps
 
         federation.movable_links(self._tools.read_json, self._node, Stop.RETIRE)
-        self._tools.eval_json(_MARK, deadline_seconds=DRAIN_SECONDS)
+        self._tools.eval_json(_RETIREMENT.call("mark_drained"), deadline_seconds=DRAIN_SECONDS)
         # An earlier drain may have stopped the replicas.
         self._tools.eval_json(RESTART_REPLICAS, deadline_seconds=DRAIN_SECONDS)
         self._place_coordinator(staying)
         if self._follow(plan, RELOCATE_SECONDS, show).labels:
             return False
-        self._tools.eval_json(_CLOSE_CLIENTS, deadline_seconds=DRAIN_SECONDS)
+        self._tools.eval_json(_RETIREMENT.call("close_clients"), deadline_seconds=DRAIN_SECONDS)
         return not self._follow(plan, LATE_SECONDS, show).labels
 
     def leave(self, staying: frozenset[str]) -> None:
@@ -122,10 +118,10 @@ class Relocation:
 
         The Erlang VM has to keep running meanwhile, because Khepri needs its vote to go from two members to one.
         """
-        coordinator = called(_FIND_COORDINATOR, as_json(sorted(staying)))
+        staying_json = as_json(sorted(staying))
         staying_node = min(staying)
         self._tools.read_json(federation.BEFORE_STOP, deadline_seconds=federation.DEADLINE_SECONDS)
-        self._tools.eval_json(json_call(_STOP, coordinator), deadline_seconds=STOP_SECONDS)
+        self._tools.eval_json(_RETIREMENT.call("leave", staying_json), deadline_seconds=STOP_SECONDS)
         remote_tools = _ToolsOnNode(self._tools, staying_node)
         replicas = Replicas(
             remote_tools, staying_node, self._replicas_max, sleep=self._sleep, monotonic=self._monotonic
@@ -133,7 +129,7 @@ class Relocation:
         report = replicas.queues()
         if late_queues := (*facts.dies_with(report, self._node), *facts.replicas_on(report, self._node)):
             raise CommandFailed(f"{listed(tuple(dict.fromkeys(late_queues)))} came to {self._node} at the last moment")
-        expression = json_call(_COORDINATOR_NEEDS, coordinator, as_json(self._node))
+        expression = _RETIREMENT.call("coordinator_needs", staying_json, as_json(self._node))
         if remote_tools.read_json(expression, deadline_seconds=inspection.DEADLINE_SECONDS) is not False:
             raise CommandFailed(f"the stream coordinator still needs {self._node}")
         replicas.forget(self._node)
@@ -186,7 +182,7 @@ class Relocation:
         Each poll also prompts it to take a step towards that. If the cluster has no coordinator, there is nothing to
         do.
         """
-        expression = json_call(_PLACE_COORDINATOR, called(_FIND_COORDINATOR, as_json(sorted(staying))))
+        expression = _RETIREMENT.call("place_coordinator", as_json(sorted(staying)))
         placed = self._within(COORDINATOR_SECONDS).until(
             lambda: self._tools.read_json(expression, deadline_seconds=inspection.DEADLINE_SECONDS) is True
         )

@@ -8,19 +8,19 @@ from collections import defaultdict
 from dataclasses import replace
 from typing import Any
 
-from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 30.0
-_LOST_ACTIONS = function("streams/lost_actions")
-_DRAIN = function("streams/drain_streams")
-_MOVE = function("streams/move_coordinator")
+_LOST_ACTIONS = Modules("rmqcluster_lost_actions")
+_DRAIN = Modules("rmqcluster_stream_drain")
 
 
 def lost_actions(running: frozenset[str]) -> str:
     """Return the expression that lists the coordinator's lost actions. It answers null if they cannot be read."""
-    return json_answer(f"try {_LOST_ACTIONS}({as_json(sorted(running))}) catch _:_ -> null end")
+    return _LOST_ACTIONS.call("list", as_json(sorted(running)))
 
 
 def move_leader(heirs: frozenset[str]) -> str:
@@ -28,7 +28,7 @@ def move_leader(heirs: frozenset[str]) -> str:
 
     It answers true if the transfer has begun.
     """
-    return json_call(_MOVE, as_json(sorted(heirs)))
+    return _LOST_ACTIONS.call("move_leader", as_json(sorted(heirs)))
 
 
 def drain() -> str:
@@ -36,7 +36,7 @@ def drain() -> str:
 
     It answers with the streams whose leaders have stayed.
     """
-    return json_call(_DRAIN, round(DEADLINE_SECONDS))
+    return _DRAIN.call("drain", round(DEADLINE_SECONDS))
 
 
 def with_lost_actions(report: QueueReport, answer: Any) -> QueueReport:

@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from rmqcluster.broker import erlang
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.content import RawMessage
@@ -16,7 +17,7 @@ from rmqcluster.operate.transfer.reading import ALL_OFFSETS, stream_offset
 
 CHUNKS_AT_ONCE = 20_000
 ANSWER_SECONDS = 60.0
-_ENTRY_TIMES = erlang.function("streams/entry_times")
+_STREAM_LOG = Modules("rmqcluster_stream_log")
 # Reads the times of some chunks. It takes where to start, in Erlang, and how many chunks to read at most.
 ReadTimes = Callable[[str, int], Mapping[str, Any]]
 
@@ -61,7 +62,7 @@ def connect(session: Session, leader: str, vhost: str, name: str) -> StreamTimes
     evaluate = evaluator(session, members_cookie(session), repeatable=True)
 
     def read(start: str, chunks_max: int) -> Any:
-        call = erlang.json_call(_ENTRY_TIMES, erlang.as_json(vhost), erlang.as_json(name), start, chunks_max)
+        call = _STREAM_LOG.call("entry_times", as_json(vhost), as_json(name), start, chunks_max)
         return evaluate(leader, call, ANSWER_SECONDS)
 
     return StreamTimes(read)

@@ -5,8 +5,7 @@ import subprocess
 
 import pytest
 
-from rmqcluster.broker.erlang import quoted
-from rmqcluster.broker.replicas.inspection import _ON_NODE
+from rmqcluster.broker.erlang.modules import Modules
 
 pytestmark = pytest.mark.erlang
 
@@ -38,9 +37,7 @@ Pong = fun Again() -> receive {'$gen_call', From, ping} -> gen_statem:reply(From
 Leaders = maps:from_list([begin
     persistent_term:put(Name, Log), register(Name, spawn(Pong)), ets:insert(ra_state, {Name, follower, voter}),
     {Name, %(leader)s} end || {Name, Log} <- [%(followers)s]]),
-{ok, Tokens, _} = erl_scan:string(%(expression)s),
-{ok, Parsed} = erl_parse:parse_exprs(Tokens),
-{value, {Replicas, _, _, _}, _} = erl_eval:exprs(Parsed, [{'Counting', false}, {'Leading', Leaders}, {'Probes', true}]),
+#{replicas := Replicas} = %(expression)s,
 [io:format("[\\"~s\\", ~b]~n", [Name, At]) || {Name, follower, true, _, At, true} <- Replicas],
 halt().
 """
@@ -52,7 +49,8 @@ def reached(tmp_path_factory):
     directory = tmp_path_factory.mktemp("followers")
     (directory / "ra.erl").write_text(RA)
     followers = ", ".join(f"{{{name}, {{{', '.join(map(str, log))}}}}}" for name, log in FOLLOWERS.items())
-    values = {"leader": f"{{{TERM}, leader, {GOAL}}}", "followers": followers, "expression": quoted(f"{_ON_NODE}.")}
+    expression = Modules("rmqcluster_inspection_node").run("rmqcluster_inspection_node:answer(Leaders, true, false)")
+    values = {"leader": f"{{{TERM}, leader, {GOAL}}}", "followers": followers, "expression": expression}
     command = ["erl", "-noinput", "-eval", SECOND_ROUND % values]
     return dict(map(json.loads, subprocess.check_output(command, cwd=directory, text=True, timeout=60).splitlines()))
 

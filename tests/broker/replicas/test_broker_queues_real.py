@@ -1,13 +1,12 @@
 """One real broker: what its queues do at their length limit, and the recovery of a queue that has no replica left."""
 
-import re
 from collections.abc import Iterator
 from contextlib import suppress
 
 import pytest
 from pika.exceptions import NackError
 
-from rmqcluster.broker.erlang import as_json, compiled_if_wide, json_answer, json_call
+from rmqcluster.broker.erlang import as_json, json_call
 from rmqcluster.broker.replicas import inspection
 from rmqcluster.broker.workload.sampler import Sampler
 from tests.broker.replicas.upkeep_rig import USER, channel, declare
@@ -141,14 +140,7 @@ def test_the_inspection_knows_which_queues_stay_classic(rig: Rig) -> None:
     assert found & {*staying, *convertible} == staying.keys()
 
 
-def test_an_expression_is_compiled_only_with_enough_queues(rig: Rig) -> None:
-    own_module = json_answer("element(2, erlang:fun_info(fun() -> ok end, module))")
-
-    assert rig.ctl.read_json(compiled_if_wide(own_module)) == "erl_eval"
-    assert rig.ctl.read_json(compiled_if_wide(own_module, queues_min=0)).startswith("rmqcluster_compiled_")
-
-
-def test_all_forms_of_the_inspection_agree(rig: Rig) -> None:
+def test_the_inspection_before_a_stop_leaves_out_only_classic_queues(rig: Rig) -> None:
     def inspected(expression: str) -> dict[str, object]:
         report = inspection.parse(rig.ctl.read_json(expression, deadline_seconds=PATIENCE_SECONDS), rig.settings.node)
         return {queue.name: queue for queue in report.queues if queue.name in kinds}
@@ -157,12 +149,13 @@ def test_all_forms_of_the_inspection_agree(rig: Rig) -> None:
     with channel(rig) as client:
         for kind in kinds:
             declare(client, kind, kind)
-    compiled = compiled_if_wide(inspection.INTERPRETED, queues_min=0)
-    [module] = re.findall(r"rmqcluster_compiled_\w+", compiled)
 
-    wait_until(lambda: inspected(compiled) == inspected(inspection.INTERPRETED), PATIENCE_SECONDS, "equal reports")
-    assert rig.ctl.read_json(json_answer(f"erlang:module_loaded({module})"))
-    assert inspected(compiled).keys() == kinds
+    def agree() -> bool:
+        full = inspected(inspection.EXPRESSION)
+        return full == {"classic": full.get("classic"), **inspected(inspection.REPLICAS_ONLY)}
+
+    wait_until(agree, PATIENCE_SECONDS, "equal reports")
+    assert inspected(inspection.EXPRESSION).keys() == kinds
     assert inspected(inspection.REPLICAS_ONLY).keys() == {"quorum", "stream"}
     with channel(rig) as client:
         for kind in kinds:

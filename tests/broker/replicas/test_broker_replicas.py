@@ -57,7 +57,7 @@ class Tools:
                 for node in nodes["running"]
             }
             return {**nodes, "queues": [row], "parts": parts}
-        if "members_are_changing" in expression:
+        if ", settle, " in expression:
             node = next(one for one in (A, B, C) if as_json([one]) in expression)
             self.done.append(f"settle {node}")
             self.unlisted -= {node} if self.works else set()
@@ -65,24 +65,24 @@ class Tools:
         if expression == disks.EXPRESSION:
             self.measurements += 1
             return dict.fromkeys(self.running, self.disk)
-        if "rabbit_quorum_queue:grow(" in expression:
+        if ":add_to_queues(" in expression:
             node = next(one for one in (A, B, C) if as_json(one) in expression)
             self.done.append(f"grow {node}")
             if node in self.unlisted or not self.works:
                 return [["/", "q", "already_started" if node in self.unlisted else "enospc"]]
             self.replicas.add(node)
             return []
-        if "rabbit_amqqueue:delete(" in expression:
+        if ":delete_lost(" in expression:
             self.done.append("delete")
             self.replicas.clear()
             return None
-        if "delete_member" in expression:
+        if ":remove_from_queues(" in expression:
             self.done.append("shrink")
             self.replicas -= self.replicas - self.members if self.works else set()
-        if "transfer_leadership" in expression:
+        if ":move(" in expression or ":give_up(" in expression:
             self.done.append("move")
             return "busy" if not self.works else 0
-        if "Answers = " in expression:
+        if ":who_lists(" in expression:
             return [A] if B in self.members else []
         return None
 
@@ -248,7 +248,7 @@ def test_a_drain_that_fails_reconnects_the_federation_links() -> None:
 
     drain, afterwards = tools.mock_calls[-2:]
     assert drain.args == ("rabbitmq-upgrade", "drain")
-    assert "reconnect_all()" in afterwards.args[0]
+    assert ":reconnect()" in afterwards.args[0]
 
 
 def test_forget_looks_for_what_is_left() -> None:
@@ -328,7 +328,7 @@ def test_the_time_for_awaiting_elections_does_not_grow_with_the_queues(count: in
     tools = Mock()
     Replicas(tools, A, 3)._move(tuple(Move("/", f"q{number}", A, B) for number in range(count)))
 
-    allowed_ms = re.findall(r"PacedMs\} <- \S+ (\d+)", str(tools.eval_json.call_args_list))
+    allowed_ms = re.findall(r":move\(\S+ (\d+)\)", str(tools.eval_json.call_args_list))
     assert sum(map(int, allowed_ms)) == pytest.approx(1000 * PACED_SECONDS, abs=10)
 
 

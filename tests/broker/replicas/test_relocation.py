@@ -38,7 +38,7 @@ class Broker:
         self.done.append(f"forget {node}")
 
     def eval_json(self, expression, **_):
-        self.done += [word for word in ("close_all_client_connections", "rabbit:stop") if word in expression]
+        self.done += [word for word in ("close_clients", "leave") if f":{word}(" in expression]
 
     def read_json(self, expression, **_):
         return self.links if expression == federation.SURVEY else self.answer
@@ -63,7 +63,7 @@ def test_clients_are_disconnected_after_the_last_replica_has_moved():
     broker = Broker(lambda now: report(queue(members=ALL if now < 1 else {A, B})))
 
     assert broker.relocation.evacuate(ALL - {C}) is True
-    assert broker.done == ["take", "close_all_client_connections"]
+    assert broker.done == ["take", "close_clients"]
 
 
 def test_a_member_whose_replica_fits_nowhere_stays_and_keeps_its_clients():
@@ -124,7 +124,7 @@ def test_a_stopped_member_is_forgotten_only_if_nothing_came_to_it(monkeypatch, l
             broker.relocation.leave(ALL - {C})
     else:
         broker.relocation.leave(ALL - {C})
-    assert broker.done == ["rabbit:stop", *([] if words else [f"forget {C}"])]
+    assert broker.done == ["leave", *([] if words else [f"forget {C}"])]
 
 
 def test_a_copy_that_advances_at_one_position_is_waited_for_and_shown():

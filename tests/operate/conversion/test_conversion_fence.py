@@ -11,8 +11,8 @@ from threading import Event
 import pika
 import pytest
 
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.http import api_path
-from rmqcluster.broker.replicas import plugin_tables
 from rmqcluster.cluster.core.queues.helpers import JOURNAL, helper_name
 from rmqcluster.cluster.core.versions import is_older
 from tests.operate.conversion.fence_rig import USER, Member, Shop
@@ -484,9 +484,8 @@ def test_logins_that_tell_no_vhost_wait_for_any_fence(shop, version, reader, met
 
 def test_a_vhost_without_mqtt_clients_here_is_listed_for_retained_messages(member, shop):
     """Only that tells a plan that a dead member may have some."""
-    rows = member.evaluate(f"""ReadPlugins = {plugin_tables.DEFINITION},
-        [Rows || #{{retained := Stores}} <- maps:values(ReadPlugins([node()])),
-            [<<"{shop.vhost}">>, Rows] <- Stores]""")
+    stores = Modules("rmqcluster_plugin_tables").run("map_get(retained, rmqcluster_plugin_tables:local())")
+    rows = member.evaluate(f'[Rows || [<<"{shop.vhost}">>, Rows] <- {stores}]')
 
     assert rows == "[0]"
 

@@ -2,8 +2,8 @@
 %% taken its name. Raft would take the two for one, and the longer log would win.
 %%
 %% - At a boot, a replica that may be stale is *held*: RabbitMQ cannot start it. It is released if its fellows vouch for
-%%   it, and retired once its queue runs without it (rmqcluster_stale_custody.erl). Until then, parts/down_parts.erl
-%%   reports it.
+%%   it, and retired once its queue runs without it (rmqcluster_stale_custody.erl). Until then,
+%%   rmqcluster_down_parts.erl reports it.
 %% - While this broker is cut off from a majority, which could delete queues, its replicas are *paused*. They could
 %%   commit nothing anyway. Each goes on as soon as another member has answered, or is held. The same happens when the
 %%   broker wakes from a long freeze.
@@ -206,7 +206,7 @@ decide({RaName, UId, Verdict}, Held, #{lost := Lost, paused := Paused}, Heard) -
 
 hold(Replicas) -> [attempt(fun() -> rmqcluster_stale_custody:hold(Replica) end, ok) || Replica <- Replicas].
 
-%% Tells parts/down_parts.erl which replicas are held.
+%% Tells rmqcluster_down_parts.erl which replicas are held.
 report_held() -> application:set_env(rmqcluster, diverged, maps:from_list(rmqcluster_stale_custody:held())).
 
 %% Returns those of the replicas whose queue the metadata store no longer has. Left running, they would take over the
