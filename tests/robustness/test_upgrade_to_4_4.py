@@ -79,7 +79,7 @@ def assert_works(life, answers):
     before = answers[200]
     wait_until(lambda: answers[200] > before + 9, PATIENCE_SECONDS, "each member accepts the declarations")
     assert life.json("wait")["verdict"] == "healthy"
-    plan = life.json("convert", "--all", "--vhost", lived_in.VHOST, "--plan")["plan"]
+    plan = life.json("convert", "--all", "--vhost", lived_in.VHOST, "--plan")
     assert [(row["queue"], row["kind"]) for row in plan["stays_classic"]] == [("mail", "marked")]
     names = Counter(row["name"] for row in life.home.api("GET", "global-parameters"))
     assert max(names.values()) == 1, names
