@@ -10,7 +10,8 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords
 from rmqcluster.broker.admin.amqp_login import LoginAccount, LoginAddress, log_in
 from rmqcluster.broker.conf.endpoints import amqps_context
-from rmqcluster.broker.erlang import as_json, asking, called, function, json_answer, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.logins import AMQPS, LoginCheck, LoginOutcome
 from rmqcluster.deploy.rollout.model import MessageCheck, MessageOutcome
 from rmqcluster.errors import CommandFailed, WrongArgument
@@ -19,9 +20,10 @@ from rmqcluster.operate.session import Session
 
 DETAIL_CHARACTERS_MAX = 300
 COUNT_SECONDS = 60.0
-_COUNT = asking(function("node/transient_messages"), COUNT_SECONDS - 5)  # so that a silent node spoils no other's count
+_ANSWER_MILLISECONDS = round(1000 * (COUNT_SECONDS - 5))  # so that a silent node spoils no other's count
+_TRANSIENT = Modules("rmqcluster_transient")
 RELOAD_SECONDS = 20.0
-_RELOAD = json_call(function("node/reload_certificates"))
+_RELOAD = Modules("rmqcluster_reconfigure").call("reload_certificates")
 
 
 def login_at(settings: Settings, listener: str, address: str) -> LoginCheck:
@@ -89,7 +91,7 @@ def transient_messages(session: Session, nodes: Sequence[str]) -> Any:
 
     The last node asks the others, which saves an Erlang VM for each. Raises CommandFailed if it cannot be reached.
     """
-    expression = json_answer(called(_COUNT, as_json(list(nodes))))
+    expression = _TRANSIENT.call("on_nodes", as_json(list(nodes)), _ANSWER_MILLISECONDS)
     return evaluator(session, members_cookie(session), repeatable=True)(nodes[-1], expression, COUNT_SECONDS)
 
 

@@ -4,9 +4,10 @@ The request is an Erlang expression, so the cookie takes the place of a login, a
 management plugin has to be enabled.
 """
 
-from rmqcluster.broker.erlang import as_json, called, function
+from rmqcluster.broker.erlang import as_json, called
+from rmqcluster.broker.erlang.modules import Modules
 
-_GET = function("management/get")
+_MANAGEMENT = Modules("rmqcluster_management")
 
 
 def reading(path: str, seconds: float) -> str:
@@ -15,4 +16,5 @@ def reading(path: str, seconds: float) -> str:
     The path must not contain the name of a vhost or queue. An example is `/api/queues?columns=name`.
     """
     route, _, query = path.removeprefix("/api").partition("?")
-    return f"base64:encode({called(_GET, as_json(route), as_json(query), round(1000 * seconds))})."
+    get = called("rmqcluster_management:get", as_json(route), as_json(query), round(1000 * seconds))
+    return f"base64:encode({_MANAGEMENT.run(get)})."

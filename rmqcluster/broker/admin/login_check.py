@@ -21,7 +21,8 @@ from rmqcluster.base.timed_http import resolved
 from rmqcluster.broker.account import MONITOR_USER, monitor_passwords, password_hash
 from rmqcluster.broker.admin.amqp_login import LoginAccount, LoginAddress, LoginResult, log_in
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.http import LOOPBACK
 from rmqcluster.cluster.core.logins import AMQP, AMQPS, LoginCheck, LoginOutcome
 from rmqcluster.errors import CommandFailed
@@ -31,7 +32,7 @@ RESOLVE_SECONDS = 3.0
 # How long a denied application account is not tried again. Retrying sooner would raise the warning about refused
 # logins.
 DENIED_PAUSE_SECONDS = 600.0
-_FACTS = function("node/login_facts")
+_FACTS = Modules("rmqcluster_login_facts")
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +120,7 @@ class LoginChecker:
         """Ask the broker for its listeners and accounts, and choose which to use. Raises CommandFailed."""
         settings = self._settings
         names = [MONITOR_USER, *(account.name for account in settings.known_accounts)]
-        facts = self._read_json(json_call(_FACTS, as_json(names)), deadline_seconds=FACTS_SECONDS)
+        facts = self._read_json(_FACTS.call("read", as_json(names)), deadline_seconds=FACTS_SECONDS)
         if facts["is_drained"]:
             return _Target((_Listener(AMQP, settled=LoginResult(LoginOutcome.UNKNOWN, "the member is drained")),))
         stored = facts["accounts"]

@@ -35,7 +35,7 @@ from rmqcluster.broker.conf.generated import FOUNDING_VHOST
 from rmqcluster.broker.definitions import leftovers
 from rmqcluster.broker.definitions.applied import stamp_in
 from rmqcluster.broker.definitions.leftovers import Thing
-from rmqcluster.broker.erlang import as_json, called, direct_call, evaluator, function, json_call, quoted
+from rmqcluster.broker.erlang import as_json, called, direct_call, evaluator, function
 from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.node import orphaned_calls
 from rmqcluster.broker.node.view_socket import NotOpen, ViewSocket
@@ -60,11 +60,11 @@ CLOSE_SECONDS = 5.0
 LINKS_SECONDS = 10.0
 _ANSWER = re.compile(r'^<<"([A-Za-z0-9+/=]*)">>\s*$', re.MULTILINE)
 
-_FACTS = json_call(function("node/facts"), f"<<{quoted(FOUNDING_VHOST)}>>")
-_DEFAULT_VHOST = function("node/set_default_vhost")
+_FACTS = Modules("rmqcluster_broker_facts").call("read", as_json(FOUNDING_VHOST))
+_RECONFIGURE = Modules("rmqcluster_reconfigure")
 _CLOSE_SOCKETS = called(function("node/close_sockets")) + "."
-_UNLINKED = function("node/unlinked")
 _IGNORE_PARTITIONS = Modules("rmqcluster_partitions").call("ignore")
+_UNLINKED = Modules("rmqcluster_unlinked")
 _REASON_LIMIT = 300
 
 # Returns the time until the calling thread's deadline from `within`.
@@ -256,7 +256,7 @@ class Ctl:
         Our own broker asks itself and those that it is linked to. If it has a link to `node`, it asks nobody, and the
         result is empty. A link ends with an exit, or after the grace period.
         """
-        return _names(self.read_json(json_call(_UNLINKED, as_json(node)), deadline_seconds=LINKS_SECONDS))
+        return _names(self.read_json(_UNLINKED.call("from", as_json(node)), deadline_seconds=LINKS_SECONDS))
 
     def broker_facts(self, node: str) -> BrokerFacts:
         """Return the view, the stamp and RabbitMQ's own cluster id from the broker `node`. Raises BrokerUnavailable."""
@@ -330,7 +330,7 @@ class Ctl:
 
     def set_default_vhost(self, name: str) -> None:
         """Set the default virtual host on all running members, until they restart."""
-        self.eval_json(json_call(_DEFAULT_VHOST, as_json(name)))
+        self.eval_json(_RECONFIGURE.call("set_default_vhost", as_json(name)))
 
     def delete_vhost(self, name: str) -> None:
         self.run("rabbitmqctl", "delete_vhost", name, deadline_seconds=APP_SECONDS)

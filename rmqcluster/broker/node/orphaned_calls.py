@@ -3,14 +3,13 @@
 import time
 from collections.abc import Callable
 
-from rmqcluster.broker.erlang import ON_NODES, called, function, json_answer, quoted
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.operations import COMMAND_SECONDS
 from rmqcluster.errors import CommandFailed
 
 POLL_SECONDS = 2.0
 _ANSWER_MILLISECONDS = 10_000
-_ON_ALL = called(ON_NODES, "[node() | nodes()]", quoted(function("node/orphaned_calls")), "[]", _ANSWER_MILLISECONDS)
-EXPRESSION = json_answer(f"maps:from_list({_ON_ALL})")
+EXPRESSION = Modules("rmqcluster_orphaned_calls").call("on_all", _ANSWER_MILLISECONDS)
 
 Calls = dict[tuple[str, str], int]  # by node and Erlang process: the work that it has done, in reductions
 

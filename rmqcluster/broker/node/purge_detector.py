@@ -7,13 +7,16 @@ brokers stop at once. Of more than 500, the largest of each queue and account ar
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from rmqcluster.broker.erlang import function, json_answer, json_call
+from rmqcluster.broker.erlang import json_answer
 from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues.purges import LARGE_MESSAGES, LossKind, QueueLoss
 
 LOADING_SECONDS = 90.0
 _MODULES = Modules("rmqcluster_purges")
-_KNOWN_LOSSES = json_call(function("purges/known_losses"))
+# A list of losses for each connected broker whose detector answers.
+_KNOWN_LOSSES = json_answer(
+    "[Losses || {ok, Losses} <- erpc:multicall([node() | nodes()], rmqcluster_purges, since, [0], 2000)]"
+)
 
 
 def known_losses(read_json: Callable[[str], Any]) -> list[QueueLoss] | None:

@@ -3,15 +3,16 @@
 After all members have crashed together, Mnesia would otherwise wait until every one of them is back.
 """
 
-from rmqcluster.broker.erlang import function, json_call
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.replicas.commands import Tools
 from rmqcluster.cluster.core.mnesia import Missed, TableFacts, why_not_load
 
 FACTS_SECONDS = 15.0
 LOAD_SECONDS = 60.0
 
-_FACTS = json_call(function("recovery/waiting_tables"))
-_LOAD = json_call(function("recovery/load_tables"))
+_TABLES = Modules("rmqcluster_waiting_tables")
+_FACTS = _TABLES.call("facts")
+_LOAD = _TABLES.call("load")
 
 
 class Tables:

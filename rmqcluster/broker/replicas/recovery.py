@@ -12,7 +12,8 @@ if it was confirmed.
   3.10.8.
 """
 
-from rmqcluster.broker.erlang import as_json, function, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.replicas.commands import Replicas, Tools
 from rmqcluster.broker.version import as_numbers
 from rmqcluster.cluster.core.queues.facts import leaderless
@@ -21,10 +22,9 @@ from rmqcluster.errors import CommandFailed
 BOOT_SECONDS = 60.0
 SHRINK_SECONDS = 240.0
 
-UNLISTED_REPLICAS = json_call(function("recovery/unlisted_replicas"))
-_USES_KHEPRI = json_call(function("khepri/is_enabled"))
-_SHRINK = function("recovery/shrink")
-_DROP_CLASSIC = function("recovery/drop_classic_queues")
+_RECOVERY = Modules("rmqcluster_recovery")
+UNLISTED_REPLICAS = _RECOVERY.call("unlisted_replicas")
+_USES_KHEPRI = Modules("rmqcluster_metadata").call("is_khepri")
 
 
 def queue_labels(answer: object) -> tuple[str, ...]:
@@ -79,7 +79,7 @@ class Recovery:
         replicas on them. Return the labels of the remaining queues that have no leader yet.
         """
         lost_json = as_json(sorted(lost))
-        failures = self._tools.eval_json(json_call(_SHRINK, lost_json), deadline_seconds=SHRINK_SECONDS)
+        failures = self._tools.eval_json(_RECOVERY.call("shrink", lost_json), deadline_seconds=SHRINK_SECONDS)
         if failures:
             raise CommandFailed(f"queues of {self._node} could not be reduced to their one replica: {failures}")
         # `forget` deletes a queue with a single lost replica. With several it would fail, because removing one of them
@@ -89,5 +89,5 @@ class Recovery:
         self._replicas.delete_lost(stranded)
         for node in sorted(lost):
             self._replicas.forget(node, leave_streams=True)
-        self._tools.eval_json(json_call(_DROP_CLASSIC, lost_json), deadline_seconds=BOOT_SECONDS)
+        self._tools.eval_json(_RECOVERY.call("drop_classic_queues", lost_json), deadline_seconds=BOOT_SECONDS)
         return tuple(queue.label for queue in leaderless(self._replicas.queues()))

@@ -9,7 +9,7 @@ that have their default values.
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
-from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
+from rmqcluster.broker.erlang import as_json, json_answer
 from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.workload import intended, sample
 from rmqcluster.cluster.core.workload.report import Client, LimitUsage, SubjectType
@@ -19,7 +19,6 @@ from rmqcluster.errors import CommandFailed
 SAMPLE_SECONDS = 20.0  # 13 s for members that hang, plus the time of the tool that evaluates the expression
 LOAD_SECONDS = 60.0
 _METER = Modules("rmqcluster_meter_sample", "rmqcluster_code")
-_TAKE = _METER.renamed(function("meter/take"))
 _LOAD = json_answer(_METER.run("rmqcluster_code:copy(rmqcluster_meter_sample, nodes())"))
 
 T = TypeVar("T")
@@ -55,7 +54,12 @@ class Sampler:
 
     def _take_if_loaded(self, nodes: str, options: str) -> Any:
         """Take a sample, or return None if any of `nodes`, an Erlang expression, has not loaded the meter."""
-        return self._read_json(json_call(_TAKE, nodes, options), deadline_seconds=SAMPLE_SECONDS)
+        # Unlike `_METER.call`, this does not send the meter's source with every sample.
+        take = _METER.renamed(
+            "case erlang:module_loaded(rmqcluster_meter_sample) of "
+            f"true -> rmqcluster_meter_sample:take_if_loaded({nodes}, {options}); false -> null end"
+        )
+        return self._read_json(json_answer(take), deadline_seconds=SAMPLE_SECONDS)
 
 
 def parse(answer: Row) -> sample.Sample:

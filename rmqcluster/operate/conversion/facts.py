@@ -1,9 +1,9 @@
 """The facts that planning a conversion needs, the Erlang expression that collects them, and the parser of its
 answer.
 
-This module contacts no broker. The expression (`broker/erlang/conversion/facts.erl`) asks the queues and channels
-directly. The management API would not do: it lags, may have no statistics, hides vhosts for which the account has no
-permissions, and from RabbitMQ 4 on does not show global QoS.
+This module contacts no broker. The expression (`broker/erlang/conversion/rmqcluster_plan_facts.erl`) asks the queues
+and channels directly. The management API would not do: it lags, may have no statistics, hides vhosts for which the
+account has no permissions, and from RabbitMQ 4 on does not show global QoS.
 
 The broker also matches the patterns of its own policies. It reads each list once for all vhosts, because RabbitMQ goes
 through the whole list even to find the part of one vhost.
@@ -15,7 +15,8 @@ from typing import Any
 
 from rmqcluster.broker.definitions.conversion import CLASSIC, Row
 from rmqcluster.broker.definitions.translation import OLDEST
-from rmqcluster.broker.erlang import as_json, compiled_if_wide, function, json_call
+from rmqcluster.broker.erlang import as_json
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.room import ALLOW_UNKNOWN_DISK
 from rmqcluster.cluster.core.versions import is_older, series
@@ -23,15 +24,7 @@ from rmqcluster.errors import CommandFailed
 
 DEADLINE_SECONDS = 120.0
 
-# Only a constant can be compiled, so it takes the vhosts from the process dictionary.
-_FACTS = compiled_if_wide(
-    json_call(
-        function("conversion/facts"),
-        "get(rmqcluster_vhosts)",
-        as_json(on_purpose.PARAMETER),
-        as_json(ALLOW_UNKNOWN_DISK),
-    )
-)
+_FACTS = Modules("rmqcluster_plan_facts")
 _TYPES = {"rabbit_classic_queue": "classic", "rabbit_quorum_queue": "quorum", "rabbit_stream_queue": "stream"}
 
 
@@ -111,7 +104,7 @@ def expression(vhosts: Collection[str] | None) -> str:
     Evaluating it changes nothing.
     """
     vhost_names = None if vhosts is None else sorted(vhosts)
-    return f"put(rmqcluster_vhosts, {as_json(vhost_names)}), {_FACTS}"
+    return _FACTS.call("read", as_json(vhost_names), as_json(on_purpose.PARAMETER), as_json(ALLOW_UNKNOWN_DISK))
 
 
 def parse(answer: Any) -> ConversionFacts:

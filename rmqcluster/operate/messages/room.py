@@ -9,7 +9,7 @@ from typing import Any
 from rmqcluster.base.broker_statistics import read_despite_statistics, without_statistics
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
-from rmqcluster.broker.erlang import asking, called, function, json_answer
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.errors import CommandFailed, ConfigurationError
 from rmqcluster.operate.broker_choice import evaluator, members_cookie
@@ -18,9 +18,9 @@ from rmqcluster.operate.transfer.room import MemberRoom
 
 POLL_SECONDS = 0.5
 _NODES = "/api/nodes?columns=name,running,mem_limit,disk_free,disk_free_limit"
-ASK_SECONDS = 5.0
+ASK_MILLISECONDS = 5000
 EVALUATE_SECONDS = 20.0
-LIMITS = json_answer(called(asking(function("node/alarm_limits"), ASK_SECONDS), called(function("khepri/members"))))
+LIMITS = Modules("rmqcluster_alarm_limits").call("of_members", ASK_MILLISECONDS)
 
 
 class MemberRooms:

@@ -9,7 +9,8 @@ from rmqcluster.broker.account import MONITOR_USER, monitor_password
 from rmqcluster.broker.admin.amqp_login import LoginAccount, LoginAddress, log_in
 from rmqcluster.broker.admin.provision import Provisioner
 from rmqcluster.broker.conf.generated import FOUNDING_VHOST
-from rmqcluster.broker.erlang import as_json, function, json_answer, json_call
+from rmqcluster.broker.erlang import as_json, json_answer
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.model import BrokerPhase, Purpose
 from rmqcluster.cluster.core.records import Boot
 from rmqcluster.operate import doctor_checks
@@ -70,7 +71,7 @@ def test_what_commands_make_of_a_broker_that_becomes_ever_stricter():
 
         configure(rig, "credential_validator", f'[{{validation_backend, {VALIDATOR}}}, {{regexp, "[A-Z]"}}]')
         Provisioner(settings, None, rig.ctl).provision("c1")
-        rig.ctl.eval_json(json_call(function("cookie/set_password"), as_json(MONITOR_USER), as_json("0a1b")))
+        rig.ctl.eval_json(Modules("rmqcluster_cookie").call("set_password", as_json(MONITOR_USER), as_json("0a1b")))
         monitor = LoginAccount(MONITOR_USER, Secret("0a1b"), settings.vhost)
         assert log_in(LoginAddress(HOST, settings.amqp_port), monitor).outcome == "accepted"
 

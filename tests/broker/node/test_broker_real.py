@@ -103,7 +103,7 @@ def test_provisioning() -> None:
         with pytest.raises(BrokerRefused):
             ask(rig, monitor, "/api/global-parameters")
         stamp = rig.ctl.broker_facts(rig.settings.node).stamp
-        hashes = {str(row["name"]): row["password_hash"] for row in rows(ask(rig, ADMIN, "/api/users"))}
+        hashes = password_hashes(rig)
 
         assert stamp == wanted_stamp(replace(rig.settings, accounts=(ADMIN, WORKER)), DEFINITIONS)
         assert set(hashes) == {"admin", "worker1", MONITOR_USER}
@@ -120,7 +120,7 @@ def test_provisioning() -> None:
         assert missing_count(first.queues(), frozenset({rig.settings.node})) == 0
 
         first.provision("c1")
-        assert hashes == {str(row["name"]): row["password_hash"] for row in rows(ask(rig, ADMIN, "/api/users"))}
+        assert hashes == password_hashes(rig)
 
         rotated = replace(WORKER, password=Secret("canary-rotated"))
         provisioner(rig, ADMIN, rotated).provision("c1")
@@ -137,6 +137,11 @@ def test_provisioning() -> None:
         assert not [line for line in rig.lines if "canary" in line]
         remove_leftovers(rig)
         split_record(rig)
+
+
+def password_hashes(rig: Rig) -> dict[str, str]:
+    """From RabbitMQ 4.4 on, only the export has them, and `/api/users` does not."""
+    return {row["name"]: row["password_hash"] for row in ask(rig, ADMIN, "/api/definitions")["users"]}
 
 
 def split_record(rig: Rig) -> None:

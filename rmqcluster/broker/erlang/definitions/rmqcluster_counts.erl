@@ -1,7 +1,7 @@
 %% Counts what queues hold, as the fields of `CountedMessages` (discards.py). The queues are asked directly: the
 %% statistics lag, and RabbitMQ's own functions report a quorum queue without a leader as empty.
 -module(rmqcluster_counts).
--export([count_messages/2, local_stream/1]).
+-export([count_messages/2, confirmed_overview/2, local_stream/1]).
 
 index_entry_bytes() -> 29.
 
@@ -40,10 +40,8 @@ count(rabbit_classic_queue, Queue, _) ->
         rabbit_amqqueue:info(Queue, [messages, messages_ready, message_bytes_ready, consumers]),
     #{messages => All, limited => Ready, size_bytes => Bytes, consumers => Consumers};
 count(rabbit_quorum_queue, Queue, TimeoutMs) ->
-    %% This returns once a majority confirms the leader, and that has applied its log.
-    {ok, _, Leader} = ra:consistent_query(amqqueue:get_pid(Queue), {erlang, is_tuple, []}, TimeoutMs),
     #{num_messages := All, num_ready_messages := Ready, num_checked_out := Held, num_consumers := Consumers,
-      enqueue_message_bytes := Bytes} = Overview = overview(Leader, TimeoutMs),
+      enqueue_message_bytes := Bytes} = Overview = confirmed_overview(Queue, TimeoutMs),
     DeadLetters = sum([num_discarded, num_discard_checked_out], Overview),
     Delayed = sum([num_delayed_messages], Overview),
     #{messages => All, limited => Ready + Delayed + DeadLetters, consumers => Consumers, dead_letters => DeadLetters,
@@ -54,7 +52,10 @@ count(rabbit_stream_queue, Queue, TimeoutMs) ->
     [{_, Counts}] = rmqcluster_code:on_nodes([Writer], rmqcluster_counts, local_stream, [Queue], TimeoutMs),
     Counts.
 
-overview(Leader, TimeoutMs) ->
+%% Returns a quorum queue's overview, once a majority has confirmed its leader, and that has applied its log.
+%% Ra passes the request to the queue's own machine version. `rabbit_fifo` itself fails on the state of an earlier one.
+confirmed_overview(Queue, TimeoutMs) ->
+    {ok, _, Leader} = ra:consistent_query(amqqueue:get_pid(Queue), {erlang, is_tuple, []}, TimeoutMs),
     case erlang:function_exported(ra, member_overview, 2) of
         true -> {ok, #{machine := Overview}, _} = ra:member_overview(Leader, TimeoutMs), Overview;
         false -> {ok, {_, Overview}, _} = ra:local_query(Leader, {rabbit_fifo, overview, []}, TimeoutMs), Overview

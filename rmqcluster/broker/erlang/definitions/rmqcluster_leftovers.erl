@@ -35,16 +35,11 @@ remove_item([<<"vhost">>, _, Name]) ->
 assert_idle(Queue) ->
     case amqqueue:get_type(Queue) of
         rabbit_stream_queue -> error(stream);
-        rabbit_quorum_queue -> assert_majority_has_none(Queue);
+        %% A quorum queue without a leader reports itself empty, so ask a majority of its replicas.
+        rabbit_quorum_queue -> #{num_messages := 0} = rmqcluster_counts:confirmed_overview(Queue, answer_ms());
         _ -> ok
     end,
     {ok, 0, 0} = rabbit_amqqueue:stat(Queue).
-
-%% A quorum queue without a leader reports itself empty, so this asks a majority of its replicas.
-assert_majority_has_none(Queue) ->
-    _ = code:ensure_loaded(rabbit_fifo),
-    true = erlang:function_exported(rabbit_fifo, query_messages_total, 1),
-    {ok, 0, _} = ra:consistent_query(amqqueue:get_pid(Queue), {rabbit_fifo, query_messages_total, []}, answer_ms()).
 
 %% Deletes definitions of the other kinds, given as [Section, Row] pairs. Failures are ignored.
 %% An exchange stays if it still has a binding, which may have been added since the plan was made.

@@ -7,11 +7,18 @@
 %% - ByResource: the same, as a map from {Resource, Measure} to a list of {Client, Rate}.
 %% - Open: {Node, {Client, VHost, connections | channels}, Count}.
 -module(rmqcluster_meter_sample).
--export([take/1]).
+-export([take_if_loaded/2]).
 -import(rmqcluster_meter_tools, [attempt/1, text/1, sums/1, grouped/1, largest/3, setting/2, limit/2, overflow/1]).
 
 queues_max() -> 3000.
 rows_max() -> 200.
+
+%% Returns null in place of the sample if one of Nodes lacks the meter, so that the caller loads it first.
+take_if_loaded(Nodes, Options) ->
+    case lists:member({ok, false}, erpc:multicall(Nodes, erlang, module_loaded, [rmqcluster_meter_sample], 1000)) of
+        true -> null;
+        false -> take(Options)
+    end.
 
 %% Returns the sample. The option `mark` names the global parameter that lists the warnings marked as intended.
 take(#{<<"mark">> := IntendedParameter} = Options) ->

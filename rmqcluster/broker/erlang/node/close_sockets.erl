@@ -1,6 +1,7 @@
 %% Closes all TCP sockets of this broker: its listeners, clients and peers, and its registration in epmd. The broker
 %% stays suspended afterwards.
 %% The caller's own connection is among the sockets, so it gets no answer.
+%% This is no module, because the broker's disk hangs when it is needed, and loading one might then hang too.
 fun() ->
     %% No module can be loaded once the code server is suspended, so only built-in functions follow.
     Close = fun() ->

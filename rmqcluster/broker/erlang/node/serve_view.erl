@@ -1,6 +1,7 @@
 %% Starts a server on the Unix socket Path, through which the supervisor reads this broker. Returns once it listens.
 %% view_socket.py describes the requests and answers. KeyDigest is the SHA-256 of the key that callers need, in base64.
 %% Evaluate is evaluate_text.erl.
+%% This is no module, so that a broker that cannot compile ours is still seen to be alive, and keeps its clients.
 fun(Path, KeyDigest, Evaluate) ->
     _ = code:ensure_loaded(rabbit_db_cluster),
     ReadStatus = case erlang:function_exported(rabbit_db_cluster, cli_cluster_status, 0) of
