@@ -18,7 +18,8 @@ as_list(_) -> [].
 %% An account counts only while it has our tag, because an operator may have created another of the same name.
 exists([<<"account">>, _, Name]) ->
     {ok, User} = rabbit_auth_backend_internal:lookup_user(Name),
-    lists:member(rmqcluster, internal_user:get_tags(User));
+    %% A tag is an atom, or a binary if it was set after the flag `rabbitmq_4.4.0` was enabled.
+    lists:member(<<"rmqcluster">>, lists:map(fun rabbit_data_coercion:to_binary/1, internal_user:get_tags(User)));
 exists([<<"permission">>, VHost, Name]) -> rabbit_auth_backend_internal:list_user_vhost_permissions(Name, VHost) =/= [];
 exists([<<"queue">>, VHost, Name]) -> rabbit_amqqueue:exists(rabbit_misc:r(VHost, queue, Name)).
 
