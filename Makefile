@@ -154,7 +154,7 @@ test-smoke: setup ## one upgrade, switch to TLS, rotation, conversion and restor
 test-contract: setup ## try what we assume of RabbitMQ's internals on one broker, within two minutes (RABBITMQ=4.2, or RMQCLUSTER_RABBITMQ_DIR=)
 	@$(PYTHON) -m pytest --tb=short tests/contract
 
-test-versions: setup ## form, fail over, replace a disk, run client and tasks on each RabbitMQ (VERSIONS="3.10 3.13 4.1 4.2")
+test-versions: setup ## form, fail over, replace a disk, run client and tasks on each RabbitMQ (VERSIONS="3.10 3.13 4.1 4.2 newest")
 	@$(if $(filter 3.10,$(or $(VERSIONS),3.10)),RABBITMQ=3.10 scripts/setup.sh packages)
 	@$(PYTHON) -m pytest -v tests/versions
 

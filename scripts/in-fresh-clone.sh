@@ -14,9 +14,18 @@ die() { printf 'in-fresh-clone: %s\n' "$1" >&2; exit "${2:-78}"; }
 unshare --net true || die "the tests need network namespaces. Use a virtual machine, not a container"
 PATH=$PATH:/usr/share/miniconda/condabin # where GitHub's runners have conda
 conda=$(command -v micromamba || command -v mamba || command -v conda) ||
-  die "the tests take RabbitMQ from conda-forge. Install micromamba, mamba or conda"
+  die "the tests take RabbitMQ or its Erlang from conda-forge. Install micromamba, mamba or conda"
 is_shallow=$(git -C "$root" rev-parse --is-shallow-repository)
 [[ $is_shallow == false ]] || die "the tests take earlier releases from the history. Type:  git fetch --unshallow"
+
+# The newest RabbitMQ may be Debian unstable's. Ubuntu has no mirror of that, so take the one that debootstrap would use.
+if [[ -z ${DEBIAN_MIRROR:-} ]] && ! grep -qx ID=debian /etc/os-release; then
+  apt-get -q update
+  DEBIAN_FRONTEND=noninteractive apt-get -q -y install --no-install-recommends debootstrap debian-archive-keyring
+  DEBIAN_MIRROR=$(sed -n 's/^DEF_MIRROR="\(.*\)"$/\1/p' /usr/sbin/debootstrap)
+  [[ $DEBIAN_MIRROR == */debian ]] || die "the tests need a Debian mirror. Name one in DEBIAN_MIRROR"
+  export DEBIAN_MIRROR
+fi
 
 work=$(mktemp -d /var/tmp/ci.XXXX) # short, because the engines' sockets are below it
 trap 'rm -rf --one-file-system "$work"' EXIT

@@ -10,7 +10,7 @@ import pytest
 
 from rmqcluster.broker import erlang
 from rmqcluster.broker.version import find_scripts
-from rmqcluster.deploy.demo import rabbitmq
+from rmqcluster.deploy.demo import apt, rabbitmq
 from scripts import xref
 
 FUNS = [path for path in erlang.DIRECTORY.rglob("*.erl") if not path.name.startswith("rmqcluster_")]
@@ -89,9 +89,9 @@ def test_a_warning_is_an_error(tmp_path):
 
 @pytest.mark.erlang
 @pytest.mark.slow
-@pytest.mark.parametrize("series", ["3.10", "3.13", "4.1", "4.2"])
+@pytest.mark.parametrize("series", ["3.10", "3.13", "4.1", pytest.param("4.2", marks=pytest.mark.release)])
 def test_every_call_exists_or_is_guarded(series, tmp_path):
-    """The newest series is checked in its image, by the Swarm tests."""
+    """The newest series is checked above, and in its image by the Swarm tests."""
     assert problems_on(rabbitmq.choose(series, print), tmp_path) == []
 
 
@@ -99,17 +99,10 @@ def test_every_call_exists_or_is_guarded(series, tmp_path):
 @pytest.mark.slow
 def test_every_call_exists_or_is_guarded_on_4_0(tmp_path, monkeypatch):
     """Debian 13 has it. Its package is only unpacked, and read with the Erlang of 4.1, which is OTP 27 too."""
-    list_mirrors = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"]
-    mirror = os.environ.get("DEBIAN_MIRROR") or subprocess.check_output(list_mirrors, text=True).partition("\n")[0]
+    mirror = apt.find_mirror()
     assert mirror, "this machine has no Debian mirror; name one in DEBIAN_MIRROR"
-    keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
-    (tmp_path / "sources.list").write_text(f"deb [signed-by={keyring}] {mirror} trixie main\n")
-    (tmp_path / "lists/partial").mkdir(parents=True)
-    places = {"Etc::sourcelist": "sources.list", "Etc::sourceparts": "none", "State::lists": "lists", "Cache": "."}
-    apt = ["apt-get", *(f"--option=Dir::{option}={tmp_path / name}" for option, name in places.items())]
-    for command in ([*apt, "update"], [*apt, "download", "rabbitmq-server"], ["sh", "-c", "dpkg --extract *.deb ."]):
-        subprocess.run(command, cwd=tmp_path, timeout=xref.SECONDS, check=True)
-    [home] = tmp_path.glob("usr/lib/rabbitmq/lib/rabbitmq_server-4.0.*")
+    apt.unpack(apt.find_package(mirror, "trixie"), tmp_path / "rabbitmq")
+    [home] = tmp_path.glob("rabbitmq/lib/rabbitmq_server-4.0.*")
     monkeypatch.setenv("PATH", rabbitmq.choose("4.1", print).first_on_path(os.environ)["PATH"])
 
     assert problems_on(find_scripts({}, home), tmp_path) == []

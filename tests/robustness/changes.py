@@ -14,7 +14,7 @@ from tests.support import backed_up_shop as shop
 from tests.support import lived_in, stock
 from tests.support import migration_rig as old_shop
 from tests.support.clusters import demo_checks as checks
-from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
+from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, series_before, wait_until
 from tests.support.drivers.observer import REPLICAS, Observer, Row
 from tests.support.ordinary_clients import OrdinaryClients
 from tests.support.releases import PREVIOUS_VERSION, install_this_code
@@ -36,13 +36,15 @@ def update(life: Life) -> None:
     _assert_nothing_to_do(life)
 
 
-def upgrade(life: Life) -> None:
-    assert _brokers(life) == [("4.1", False)] * 3
+def upgrade(life: Life, series: str) -> None:
+    """To the next series. A cluster of 4.1 has Mnesia, and `finalize` then moves it to Khepri."""
+    had_khepri = life.stage.series != "4.1"
+    assert _brokers(life) == [(series_before(series), had_khepri)] * 3
     with life.rolling():
-        life.run("up", "--rabbitmq", rabbitmq_of("4.2").series, "--yes")
-        assert _brokers(life) == [("4.2", False)] * 3
-        assert "khepri_db" in life.run("finalize", "--yes")
-    assert _brokers(life) == [("4.2", True)] * 3
+        life.run("up", "--rabbitmq", rabbitmq_of(series).series, "--yes")
+        assert _brokers(life) == [(series, had_khepri)] * 3
+        assert (f"rabbitmq_{series}.0" if had_khepri else "khepri_db") in life.run("finalize", "--yes")
+    assert _brokers(life) == [(series, True)] * 3
     assert life.json("finalize", "--plan")["pending"] == []
 
 

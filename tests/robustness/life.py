@@ -9,7 +9,7 @@ import json
 from collections.abc import Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event
@@ -23,7 +23,7 @@ from tests.robustness.greetings import Greetings
 from tests.robustness.sites import LongLived
 from tests.support import lived_in
 from tests.support.clusters.demo_checks import is_open, logs_with_bugs, print_logs
-from tests.support.common import PATIENCE_SECONDS, rabbitmq_of, wait_until
+from tests.support.common import PATIENCE_SECONDS, newest_series, rabbitmq_of, wait_until
 from tests.support.drivers import traffic
 from tests.support.drivers.observer import Observer
 from tests.support.drivers.on_demo import DemoDriver
@@ -54,7 +54,7 @@ ON_FIRST_MEMBER = {
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    series: str = "4.2"
+    series: str | None = None  # None for `newest_series`, which is unknown while the tests are collected
     tls: TlsMode = TlsMode.OFF
     size: int = 3
     release: str = __version__
@@ -201,6 +201,7 @@ class Lives(LongLived[Life]):
     @contextmanager
     def at(self, stage: Stage) -> Iterator[Life]:
         """The life so far if it has reached this stage, else a new one."""
+        stage = replace(stage, series=stage.series or newest_series())
         with self.use(lambda life: life.stage == stage, lambda: life_at(stage)) as life:
             before = life.validated_steps
             yield life

@@ -8,8 +8,10 @@ from contextlib import closing
 import pytest
 
 from rmqcluster.base.config.settings import TlsMode
+from rmqcluster.cluster.core.versions import NEWEST, is_older
 from tests.robustness import changes
 from tests.robustness.life import Lives, Stage
+from tests.support.common import newest_series, series_before
 from tests.support.releases import PREVIOUS_VERSION
 
 pytestmark = [pytest.mark.broker, pytest.mark.xdist_group("journey"), pytest.mark.timeout(1200)]
@@ -29,10 +31,20 @@ def test_a_cluster_of_an_earlier_release_is_updated(lives):
         changes.update(life)
 
 
+@pytest.mark.release
 @pytest.mark.proves("S6", "S8")
 def test_it_is_upgraded_and_moves_to_khepri(lives):
     with lives.at(Stage("4.1")) as life:
-        changes.upgrade(life)
+        changes.upgrade(life, "4.2")
+
+
+@pytest.mark.proves("S6", "S8")
+@pytest.mark.parametrize("series", [f"4.{minor}" for minor in range(3, NEWEST[1] + 1)])
+def test_it_is_upgraded_further(lives, series):
+    if is_older(newest_series(), series):
+        pytest.skip(f"the tests run on RabbitMQ {newest_series()}")
+    with lives.at(Stage(series_before(series))) as life:
+        changes.upgrade(life, series)
 
 
 def test_it_opens_tls_ports(lives):

@@ -7,6 +7,7 @@ import pytest
 from rmqcluster.base.config.settings import TlsMode
 from tests.robustness import changes
 from tests.robustness.life import Lives, Stage
+from tests.support.common import newest_series, series_before
 
 pytestmark = [
     pytest.mark.slow,
@@ -23,9 +24,9 @@ def lives():
         yield shared
 
 
-def test_an_upgrade_to_khepri(lives):
-    with lives.at(Stage("4.1", TlsMode.BOTH)) as life:
-        changes.upgrade(life)
+def test_an_upgrade_to_the_newest_series(lives):
+    with lives.at(Stage(series_before(newest_series()), TlsMode.BOTH)) as life:
+        changes.upgrade(life, newest_series())
 
 
 def test_closing_the_plain_ports(lives):

@@ -88,6 +88,16 @@ def rabbitmq_of(series: str) -> Scripts:
         raise
 
 
+def newest_series() -> str:
+    """The series under test, on which upgrades end. It is at least 4.2, the first whose new clusters use Khepri."""
+    return rabbitmq_of(series_with_khepri()).series
+
+
+def series_before(series: str) -> str:
+    major, minor = as_numbers(series)
+    return f"{major}.{minor - 1}"
+
+
 def series_with_mnesia() -> str:
     """The one under test if its new clusters use Mnesia, else the last series that does."""
     return rabbitmq.SYSTEM if as_numbers(find_scripts(os.environ).version) < (4, 2) else "4.1"

@@ -12,12 +12,13 @@ from rmqcluster.tasks.client import Tasks
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-SERIES = (os.environ.get("VERSIONS") or "3.10 3.13 4.1 4.2").split()
+SERIES = (os.environ.get("VERSIONS") or "3.10 3.13 4.1 4.2 newest").split()
 QUEUE = "app1.numbers"
 BATCH = 30
 
 
-@pytest.fixture(params=SERIES)
+# Most other tests run on the newest series, so this is what a release proves of 4.2.
+@pytest.fixture(params=[pytest.param(one, marks=[pytest.mark.release] if one == "4.2" else []) for one in SERIES])
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     rabbitmq.choose(request.param, print)  # a series that cannot be installed fails; `Cluster` would skip it
     with closing(Cluster(series=request.param)) as made:
