@@ -53,8 +53,9 @@ def test_the_table_knows_every_variable_of_the_installed_rabbitmq() -> None:
 def literals(beam: bytes) -> str:
     """The constants of a compiled Erlang module."""
     start = beam.index(b"LitT") + 4
-    (size,) = struct.unpack(">I", beam[start : start + 4])
-    return zlib.decompress(beam[start + 8 : start + 4 + size]).decode("latin-1")
+    size, unpacked_size = struct.unpack(">II", beam[start : start + 8])
+    table = beam[start + 8 : start + 4 + size]
+    return (zlib.decompress(table) if unpacked_size else table).decode("latin-1")  # Erlang 28 stopped compressing it
 
 
 def test_each_variable_has_one_fate() -> None:

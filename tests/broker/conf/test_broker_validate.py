@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.broker.version import find_scripts
+from rmqcluster.cluster.core.versions import is_older
 from tests.support.builders.broker_given import REPOSITORY
 
 pytestmark = pytest.mark.broker
@@ -61,11 +62,12 @@ def test_the_shipped_files_are_valid(home):
 
 
 def test_one_run_names_every_problem_with_its_place(home):
+    file = "file" if is_older(find_scripts(os.environ).version, "4.3") else "PEM file"
     lines = {
         "heartbeat = sixty": 'heartbeat = sixty: "sixty" cannot be read as integer',
         "defualt_pass = canary": "this RabbitMQ has no setting defualt_pass; did you mean default_pass?",
         "listeners.tcp.1 = nowhere": "listeners.tcp.1 = nowhere: ",
-        "ssl_options.cacertfile = /none": "ssl_options.cacertfile = /none: file",
+        "ssl_options.cacertfile = /none": f"ssl_options.cacertfile = /none: {file} does not exist",
         "ssl_options.password = a$(canary)": "ssl_options.password: its $(…) names no setting",
     }
     (home / "rabbitmq.conf").write_text("\n".join([*lines, "mqtt.exchange = x", "channel_max = 5"]))
