@@ -14,7 +14,7 @@ from rmqcluster.deploy.demo.state import HOST
 from tests.support.builders.broker_given import REPOSITORY
 from tests.support.clusters.demo_checks import certificate, certificates_of
 from tests.support.clusters.typed_demo import typed_demo
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, newest_series, wait_until
 from tests.support.drivers.traffic import counted, goes_on
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1500)]
@@ -23,7 +23,7 @@ UP = ("--demo", "up")
 
 @pytest.fixture(scope="module")
 def demo():
-    with typed_demo(3, "4.2", mode=TlsMode.ONLY) as running:
+    with typed_demo(3, newest_series(), mode=TlsMode.ONLY) as running:
         yield running
 
 

@@ -7,7 +7,7 @@ import pytest
 from rmqcluster.base.process.procfs import read_file
 from rmqcluster.deploy.demo import clients, layout, tasks
 from tests.support.clusters.typed_demo import lived_in_demo, typed_demo
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, newest_series, wait_until
 from tests.support.drivers.traffic import counted, goes_on
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]
@@ -148,7 +148,7 @@ def test_tasks_follow_the_size_and_keep_their_data_while_stopped():
         return read_file(demo.state.tasks["worker1"].process.pid, "environ").count(b"amqp://")
 
     submit = ("--demo", "task", "submit", "hello", "--payload", "Ada", "--wait")
-    with typed_demo(1, "4.2") as demo, counted(demo.servers()):
+    with typed_demo(1, newest_series()) as demo, counted(demo.servers()):
         declare_stream(demo)
         demo.run(*UP, "--tasks")
         assert "Hello, Ada!" in demo.run(*submit)

@@ -11,7 +11,7 @@ import pytest
 
 from rmqcluster.deploy.demo.state import HOST
 from tests.support.clusters.typed_demo import typed_demo
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, newest_series, wait_until
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(600)]
 DRILL = [
@@ -48,7 +48,7 @@ def drilling(demo, name, *options, **variables):
 
 @pytest.mark.release
 def test_a_drill_counts_through_a_rotation_or_says_what_is_unknown():
-    with typed_demo(1, "4.2") as demo, ExitStack() as drills:
+    with typed_demo(1, newest_series()) as demo, ExitStack() as drills:
         file = demo.state.secret_file("admin")
         place = {"RMQCLUSTER_SERVERS": f"amqp://{HOST}:{demo.state.node(1).amqp_port}"}
         fixed = {**place, "RMQCLUSTER_USER": "admin", "RMQCLUSTER_PASSWORD": file.read_text().strip()}

@@ -12,14 +12,14 @@ from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.deploy.demo import node, proc, rabbitmq
 from rmqcluster.deploy.demo.state import HOST
 from tests.support.clusters.typed_demo import lived_in_demo
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, newest_series, wait_until
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(2400)]
 
 
 @pytest.fixture(scope="module")
 def demo():
-    with lived_in_demo(3, "4.2") as lived_in:
+    with lived_in_demo(3, newest_series()) as lived_in:
         yield lived_in
 
 

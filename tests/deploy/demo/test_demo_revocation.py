@@ -5,7 +5,7 @@ import pytest
 
 from rmqcluster.deploy.demo.state import HOST
 from tests.support.clusters.typed_demo import typed_demo
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, newest_series, wait_until
 from tests.support.drivers.traffic import counted
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1500)]
@@ -33,7 +33,7 @@ def assert_locked_out(demo, opened, password):
 
 
 def test_access_ends_and_the_vhost_goes_once_it_is_empty():
-    with typed_demo(3, "4.2") as demo, counted(demo.servers()):
+    with typed_demo(3, newest_series()) as demo, counted(demo.servers()):
         demo.environment |= BLOG | {"MQ_APP2_PASS": "canary-first"}
         demo.run(*UP)
         opened = channels(demo, "canary-first")
@@ -65,6 +65,6 @@ def test_access_ends_and_the_vhost_goes_once_it_is_empty():
 
 
 def test_a_client_that_rereads_its_password_loses_nothing_in_a_rotation():
-    with typed_demo(3, "4.2") as demo, counted(demo.servers()):
+    with typed_demo(3, newest_series()) as demo, counted(demo.servers()):
         demo.run("--demo", "rotate", "accounts")
         assert demo.json(*UP, "--plan")["steps"] == []

@@ -4,14 +4,14 @@ import pytest
 
 from tests.support.clusters.demo_checks import Secrets
 from tests.support.clusters.typed_demo import lived_in_demo, typed_demo
-from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.common import PATIENCE_SECONDS, newest_series, wait_until
 from tests.support.drivers.traffic import counted, goes_on
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
 def test_a_rotation_continues_after_kills_of_the_command_and_a_member():
-    with lived_in_demo(3, "4.2", with_tasks=True) as demo, counted(demo.servers()):
+    with lived_in_demo(3, newest_series(), with_tasks=True) as demo, counted(demo.servers()):
         old = Secrets(demo.state)
         demo.run("--demo", "kill", "2")
         assert "rmq2 does not" in demo.run("--demo", "rotate", "--all", code=1)
@@ -50,7 +50,7 @@ def assert_one_lease(events):
 
 
 def test_five_cookie_rotations_in_a_row_lose_nothing():
-    with typed_demo(3, "4.2") as demo, counted(demo.servers()) as ledger:
+    with typed_demo(3, newest_series()) as demo, counted(demo.servers()) as ledger:
         cookies = {Secrets(demo.state).values["cookie"]}
         for _ in range(5):
             demo.run("--demo", "rotate", "cookie")

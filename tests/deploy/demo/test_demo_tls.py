@@ -14,6 +14,7 @@ from rmqcluster.deploy.demo import node, rabbitmq, tasks, tls
 from rmqcluster.deploy.demo.state import HOST
 from tests.support.clusters.demo_checks import certificate, certificates_of, ports, tls_ports
 from tests.support.clusters.typed_demo import typed_demo
+from tests.support.common import newest_series
 from tests.support.printed_lines import assert_clients_work, closing
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(2400)]
@@ -34,7 +35,7 @@ def reaches_broker(found, arguments):
 @pytest.fixture(scope="module")
 def demo():
     """The last test turns its TLS off."""
-    with typed_demo(1, "4.2", with_tasks=True, mode=TlsMode.ONLY) as running:
+    with typed_demo(1, newest_series(), with_tasks=True, mode=TlsMode.ONLY) as running:
         yield running
 
 
