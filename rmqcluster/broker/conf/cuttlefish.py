@@ -14,12 +14,12 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.installation import Installation
 from rmqcluster.broker.conf.operator_conf import ConfSetting, find
-from rmqcluster.broker.erlang import SMALL_VM, called, function
+from rmqcluster.broker.erlang import SMALL_VM, as_json, called, function
 from rmqcluster.errors import CommandFailed
 
 _SECONDS = 120.0  # the parser's timeout; it needs two seconds on an idle machine
 _INSTALL = "remove it, or install the plugin that reads it"
-_PROGRAM = called(function("conf/parse")) + "."
+_PARSE = function("conf/parse")
 
 
 def problems(
@@ -33,7 +33,9 @@ def problems(
     Raises CommandFailed if the parser did not run to its end.
     """
     files = [directory / conf.OPERATORS, directory / conf.GENERATED, *installed.schemas()]
-    argv = ["erl", *SMALL_VM, "-noinput", "-boot", "no_dot_erlang", "-eval", _PROGRAM, "-extra", *map(str, files)]
+    aliases = {known.key: known.alias_of for known in installed.known() if known.alias_of}
+    program = called(_PARSE, as_json(aliases)) + "."
+    argv = ["erl", *SMALL_VM, "-noinput", "-boot", "no_dot_erlang", "-eval", program, "-extra", *map(str, files)]
     libraries = ":".join([*map(str, installed.places), environment.get("ERL_LIBS", "")]).rstrip(":")
     result = Children().run(argv, env={**environment, "ERL_LIBS": libraries}, cwd=directory, deadline_seconds=_SECONDS)
     rows = [line.split("\t", 2) for line in result.stdout.decode("latin-1").split("\n") if line.count("\t") >= 2]
@@ -105,7 +107,7 @@ def _culprits(kind: str, key: str, operators: Sequence[ConfSetting], installed: 
         return conf.written_at(operators, int(key))
     if exact := find(operators, key):
         return [exact]
-    patterns = [pattern for pattern in installed.known() if key in (pattern.key, pattern.term)]
+    patterns = [pattern for pattern in installed.known() if key in (pattern.key, pattern.term, pattern.alias_of)]
     return [
         setting
         for setting in effective

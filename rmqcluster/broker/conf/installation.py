@@ -13,6 +13,8 @@ from rmqcluster.errors import ConfigurationError
 
 # In a schema, a mapping links a key of rabbitmq.conf to its Erlang term.
 _MAPPING = re.compile(r'^\s*\{\s*mapping\s*,\s*"([^"]+)"\s*,\s*"([^"]+)"', re.MULTILINE)
+# Among a mapping's options, the earlier names of its key. They still work, such as `channel_max` from RabbitMQ 4.3 on.
+_ALIASES = re.compile(r"^[^%\n]*\{\s*alias(?:es)?\s*,([^}]*)\}", re.MULTILINE)
 # In an application file: its dependencies, the RabbitMQ releases that it is built for, and its own version.
 _NEEDS = re.compile(r"\{\s*applications\s*,\s*\[([^\]]*)\]")
 _BROKERS = re.compile(r"\{\s*broker_version_requirements\s*,\s*\[([^\]]*)\]")
@@ -26,6 +28,7 @@ class Known:
     key: str  # in rabbitmq.conf; a part such as `$name` stands for any word
     term: str  # the same setting in advanced.config, written as application.key
     plugin: str  # the application whose schema defines it
+    alias_of: str | None = None  # the present key, if `key` is an earlier name of it
 
     def matches(self, key: str) -> bool:
         """Tell whether a key from rabbitmq.conf is this setting. An escaped dot in it does not separate two parts."""
@@ -60,10 +63,14 @@ class Installation:
         return self._files("*/priv/schema/*.schema")
 
     def known(self) -> Iterator[Known]:
-        """Yield every setting that one of the schemas defines."""
+        """Yield every setting that one of the schemas defines, once for each of its names."""
         for schema in self.schemas():
             plugin = schema.parents[2].name.split("-")[0]
-            yield from (Known(key, term, plugin) for key, term in _MAPPING.findall(_text(schema)))
+            parts = _MAPPING.split(_text(schema))
+            for key, term, options in zip(parts[1::3], parts[2::3], parts[3::3], strict=True):
+                yield Known(key, term, plugin)
+                if aliases := _ALIASES.search(options):
+                    yield from (Known(alias, term, plugin, key) for alias in re.findall(r'"([^"]+)"', aliases[1]))
 
     def running(self, enabled: Iterable[str]) -> set[str]:
         """Return the Erlang applications that run if these plugins are enabled, with `rabbit` and all dependencies."""

@@ -64,6 +64,7 @@ def test_the_shipped_files_are_valid(home):
 def test_one_run_names_every_problem_with_its_place(home):
     file = "file" if is_older(find_scripts(os.environ).version, "4.3") else "PEM file"
     lines = {
+        "connection_max = many": "connection_max = many: ",  # an alias from 4.3 on
         "heartbeat = sixty": 'heartbeat = sixty: "sixty" cannot be read as integer',
         "defualt_pass = canary": "this RabbitMQ has no setting defualt_pass; did you mean default_pass?",
         "listeners.tcp.1 = nowhere": "listeners.tcp.1 = nowhere: ",
@@ -87,8 +88,8 @@ def test_one_run_names_every_problem_with_its_place(home):
     assert found["of_plugins"] == [found["problems"][2]]
     assert found["warnings"][-3:] == [
         "enabled_plugins: rabbitmq_management is missing, and rmqcluster reads the brokers through it; add it",
-        "rabbitmq.conf line 6: mqtt.exchange is not used; add rabbitmq_mqtt to enabled_plugins, or remove the line",
-        "rabbitmq.conf line 7: channel_max is also set in advanced.config line 1, which wins; keep one",
+        "rabbitmq.conf line 7: mqtt.exchange is not used; add rabbitmq_mqtt to enabled_plugins, or remove the line",
+        "rabbitmq.conf line 8: channel_max is also set in advanced.config line 1, which wins; keep one",
     ]
 
 

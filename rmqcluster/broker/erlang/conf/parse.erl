@@ -1,7 +1,7 @@
 %% Checks the broker's configuration with cuttlefish, RabbitMQ's own parser, and halts. The command line names the
-%% operator's file, the generated file and the schemas.
+%% operator's file, the generated file and the schemas. `Aliases` maps the earlier names of keys to their present ones.
 %% Prints a line for each error, with its kind, key and reason separated by tabs, and then a line `done`.
-fun() ->
+fun(Aliases) ->
     logger:set_primary_config(level, none),
     [OperatorsFile, GeneratedFile | Schemas] = init:get_plain_arguments(),
     %% Prints one error, and returns its key.
@@ -36,8 +36,10 @@ fun() ->
 
     Schema = {_, [_ | _], _} = cuttlefish_schema:files(Schemas),
 
-    %% Returns the configuration without these keys.
-    Without = fun(Keys, Conf) ->
+    %% Returns the configuration without these keys and their aliases, for which an error names the present key.
+    Without = fun(Refused, Conf) ->
+        Keys = Refused ++ [binary_to_list(Alias)
+            || {Alias, Present} <- maps:to_list(Aliases), lists:member(binary_to_list(Present), Refused)],
         [Item || {Key, _} = Item <- Conf, not lists:member(string:join(Key, "."), Keys),
             not lists:member(cuttlefish_variable:format(Key), Keys)] end,
 
