@@ -7,6 +7,7 @@ with `both` in between, so that clients can move to the other ports.
 import hashlib
 import math
 import shutil
+import socket
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -21,13 +22,14 @@ from rmqcluster.deploy.demo import layout, proc, services, state
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import HOST, DemoState, NodeState, TlsUse
 from rmqcluster.deploy.demo.tcp_ports import free_ports
-from rmqcluster.deploy.pki.model import RENEW_WITHIN, Leaf, PemFiles
+from rmqcluster.deploy.pki.model import RENEW_WITHIN, Leaf, PemFiles, names_for_streams
 from rmqcluster.deploy.rollout import tls as stages
 from rmqcluster.errors import PlatformUnavailable, StoreUnavailable, WrongArgument
 
 _NAMES = ("localhost", HOST)
+_OF_MACHINE = names_for_streams(socket.gethostname())
 # The certificates that the demo's CA issues. All members share the first.
-LEAVES = (Leaf("member", _NAMES, is_client=True), Leaf("redis", _NAMES), Leaf("postgres", _NAMES))
+LEAVES = (Leaf("member", (*_NAMES, *_OF_MACHINE), is_client=True), Leaf("redis", _NAMES), Leaf("postgres", _NAMES))
 NEW = "new"  # stands in for the hash of a certificate that is not issued yet
 EXPIRED = "expired"  # stands in for the hash of a certificate that had expired when its file was replaced
 REDIS_STOP_SECONDS = 3.0
@@ -73,7 +75,12 @@ def use(demo: DemoState, mode: TlsMode, *, renew: bool = False) -> TlsUse:
 
 
 def needs_renewal(demo: DemoState) -> bool:
-    """Tell whether the demo's certificates end too soon, or they or their CA have expired."""
+    """Tell whether the demo's certificates end too soon, lack this machine's name, or they or their CA have expired."""
+    from rmqcluster.deploy.pki import local
+
+    names = local.names_of(demo.tls_file("member").parent, "member")
+    if names and not names.issuperset(_OF_MACHINE):
+        return True
     certificate_seconds, ca_seconds = _seconds_left(demo)
     return certificate_seconds < RENEW_WITHIN.total_seconds() or ca_seconds < 0
 

@@ -15,7 +15,7 @@ from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.project import HostsProject, host_of
 from rmqcluster.deploy.pki import provided
-from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, extension_notice
+from rmqcluster.deploy.pki.model import AuthorityStage, Leaf, extension_notice, names_for_streams
 from rmqcluster.errors import ConfigurationError
 
 DIRECTORY = "tls"
@@ -104,7 +104,8 @@ def _generated(fleet: HostFleet, *, renew: bool) -> IssuedCertificates:
     for name in _members(fleet):
         own_names = [name, fleet.facts[name].host_name, host_of(fleet.hosts[name].destination)]
         names = dict.fromkeys([*own_names, "localhost", "127.0.0.1", *project.tls_names])
-        leaves[name] = Leaf(f"member-{name}", tuple(names), is_client=True)
+        spare_hosts = names_for_streams(fleet.facts[name].host_name)
+        leaves[name] = Leaf(f"member-{name}", tuple(names), is_client=True, spare_hosts=spare_hosts)
     redis_leaves = [Leaf("redis", (fleet.facts[fleet.redis_host].host_name,))] if fleet.redis_host else []
     other_ca = project.provided_files.path(provided.CA) if provided.CA in project.variables else None
     files = local.ensure(directory, [*leaves.values(), *redis_leaves], renew=renew, also_trusted=other_ca)

@@ -5,6 +5,8 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from pathlib import Path
 
+from rmqcluster.base.config import parse
+
 # A generated certificate or CA is renewed once it has less than this left. Only `up` can do that, and nobody may run it
 # for years, so this is longer than a cluster lives.
 RENEW_WITHIN = timedelta(days=20 * 365)
@@ -30,6 +32,16 @@ class Leaf:
     hosts: tuple[str, ...]  # names and IP addresses
     is_client: bool = False
     spare_hosts: tuple[str, ...] = ()  # a new certificate names these too, but none is replaced for them
+
+
+def names_for_streams(host: str) -> tuple[str, ...]:
+    """Return the name that a member's certificate needs for streams on the machine `host`, if it can have that name.
+
+    A stream's leader first calls a replica by the first label of its machine's name, whatever the node is called. It
+    should go on to the node's name if the certificate lacks that. But Erlang 29 reports the mismatch with an alert
+    after which the replica accepts no further connection, and the stream then confirms nothing.
+    """
+    return (host.partition(".")[0].lower(),) if parse.HOST.fullmatch(host) and not parse.is_ip_address(host) else ()
 
 
 @dataclass(frozen=True, slots=True)
