@@ -165,7 +165,7 @@ def test_no_member_steps_aside_beside_one_that_has_just_started_on_a_stalling_ho
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [5203147, 5203447], ids=["they outlast the operator's wait", "they begin again"])
+@pytest.mark.parametrize("seed", [5203147, 5204647], ids=["they outlast the operator's wait", "they begin again"])
 def test_long_copies_follow_the_recovery_from_a_lost_majority(seed: int) -> None:
     result = run_seed(seed, tracing=True)
 
