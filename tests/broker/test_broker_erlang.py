@@ -40,6 +40,18 @@ def test_all_erlang_files_are_where_the_wheel_takes_them_from():
     assert set(xref.PACKAGE.rglob("*.erl")) == {*erlang.DIRECTORY.glob("*.erl"), *erlang.DIRECTORY.glob("*/*.erl")}
 
 
+@pytest.mark.parametrize(
+    ("calls", "reader"),
+    [
+        (r"rabbit_amqqueue:list(_down|_durable|_by_type)?\b|rabbit_db_queue:get_all", "rmqcluster_queue_records"),
+        (r"vm_memory_monitor|rabbit_disk_monitor", "rmqcluster_limits"),
+        (r"rabbit_runtime_parameters:\w+_global|rabbit_db_rtparams", "rmqcluster_parameters"),
+    ],
+)
+def test_one_module_knows_each_of_these_subjects(calls, reader):
+    assert {path.stem for path in erlang.DIRECTORY.rglob("*.erl") if re.search(calls, path.read_text())} == {reader}
+
+
 def test_no_fun_has_a_comment_after_code():
     """It compiles, but a fun travels as one line, and the comment would swallow the rest."""
     assert FUNS

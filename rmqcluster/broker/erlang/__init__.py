@@ -1,20 +1,21 @@
 """Holds all of rmqcluster's Erlang, and builds the expressions and commands that run it on a broker.
 
-A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps (`modules.py`). Every other file holds
-one `fun`, which is interpreted rather than loaded. It gets its values, and the funs of other files, as arguments. Names
-from the cluster are passed as encoded JSON (`as_json`), so the name of a queue or node can never become code.
+A file named `rmqcluster_*.erl` is a module, which a broker compiles and keeps (`modules.py`). What they assume of
+RabbitMQ's internals is in `shared/` as far as several need it, and `tests/contract/` tries it on a broker. Names from
+the cluster are passed as encoded JSON (`as_json`), so the name of a queue or node can never become code.
+
+Each of the few other files holds one `fun`, which is interpreted: it runs in a VM of our own, or has to work where
+nothing can be compiled.
 
 An interpreted `receive` must have no guard and no binary pattern. The interpreter may load a module to match those,
 which receives too, and that corrupts the heap and crashes the VM.
 """
 
 import base64
-import hashlib
 import json
 from pathlib import Path
 
 DIRECTORY = Path(__file__).parent
-COMPILED_QUEUES_MIN = 300  # from this many queues on, compiling pays for itself within a few calls
 
 # A broker drops a node that is silent for the broker's own `net_ticktime`, and by default Erlang sends a tick
 # only every 15 s. These options send four a second, which suits every broker. The wait for a silent broker is
@@ -66,26 +67,13 @@ def function_in(path: Path) -> str:
 
 
 def function(name: str) -> str:
-    """Return the `fun` in a file of this package, such as `node/facts`. See `function_in`."""
+    """Return the `fun` in a file of this package, such as `node/serve_view`. See `function_in`."""
     return function_in(DIRECTORY / f"{name}.erl")
 
 
 def called(fun: str, *arguments: str | int) -> str:
-    """Return the Erlang that calls `fun`.
-
-    The arguments are Erlang source too: pass values with `as_json`, and code for other nodes with `quoted`.
-    """
+    """Return the Erlang that calls `fun`. The arguments are Erlang source too: pass values with `as_json`."""
     return f"{fun}({', '.join(map(str, arguments))})"
-
-
-def inlined(fun: str, *arguments: str | int) -> str:
-    """Return the Erlang that does the same as `called`, for a file's `fun`, which must have only one clause.
-
-    The fun's body is placed in a list comprehension that binds its parameters. The interpreter is slower at funs within
-    a fun: an inspection of the queues would take twice the processor time (measured).
-    """
-    parameters, body = fun.removeprefix("(fun(").removesuffix(")").split(") ->", 1)
-    return f"hd([begin{body} || {{{parameters}}} <- [{{{', '.join(map(str, arguments))}}}]])"
 
 
 def json_answer(value: str) -> str:
@@ -95,21 +83,7 @@ def json_answer(value: str) -> str:
 
 def json_call(fun: str, *arguments: str | int) -> str:
     """Return the complete expression that calls a file's `fun`, and yields its result as `json_answer` does."""
-    return json_answer(inlined(fun, *arguments))
-
-
-def compiled_if_wide(expression: str, queues_min: int = COMPILED_QUEUES_MIN) -> str:
-    """Return a complete expression with the same value, which a broker with many queues compiles and keeps.
-
-    The interpreter is slow at work for each queue. Use this only for a constant: each text becomes a module of its own.
-    """
-    module = f"rmqcluster_compiled_{hashlib.sha256(expression.encode()).hexdigest()[:12]}"
-    return f"{called(_COMPILED_IF_WIDE, LOAD, module, quoted(expression), queues_min)}."
-
-
-def asking(fun: str, seconds: float) -> str:
-    """Return a fun that takes a list of nodes and calls `fun` on each. It maps those that answer in time to answers."""
-    return f"({called(_ASKING, ON_NODES, quoted(fun), round(1000 * seconds))})"
+    return json_answer(called(fun, *arguments))
 
 
 def quoted(text: str) -> str:
@@ -124,7 +98,4 @@ def as_json(value: object) -> str:
 
 
 LOAD = function("load")
-ON_NODES = function("on_nodes")
-_ASKING = function("asking")
-_COMPILED_IF_WIDE = function("compiled_if_wide")
 _EVALUATE = function("evaluate")
