@@ -6,15 +6,19 @@
 %% an offset, `first`, or {timestamp, Milliseconds}.
 %% A row has the first offset of each second, and that second. `next` is the first offset that the rows do not cover.
 entry_times(VHost, Name, Start, ChunksMax) ->
-    {ok, Writer} = rabbit_stream_coordinator:writer_pid(id(VHost, Name)),
     Counter = {'rmqcluster_entry_times', self()},
-    {ok, Opened} = osiris:init_reader(Writer, Start, {Counter, []}),
+    {ok, Opened} = osiris:init_reader(writer(VHost, Name), Start, {Counter, []}),
     {Log, Rows} = try times(Opened, ChunksMax, []) after osiris_counters:delete(Counter) end,
     NextOffset = osiris_log:next_offset(Log),
     osiris_log:close(Log),
     #{rows => lists:reverse(Rows), next => NextOffset}.
 
 id(VHost, Name) -> map_get(name, amqqueue:get_type_state(rmqcluster_queue_records:fetch(VHost, Name))).
+
+writer(VHost, Name) ->
+    try rabbit_stream_coordinator:writer_pid(id(VHost, Name)) of {ok, Writer} -> Writer
+    catch error:undef -> amqqueue:get_pid(rmqcluster_queue_records:fetch(VHost, Name))  % RabbitMQ 3.10
+    end.
 
 times(Log, 0, Rows) -> {Log, Rows};
 times(Log, Left, Rows) ->
