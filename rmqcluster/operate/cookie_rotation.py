@@ -78,6 +78,7 @@ class CookieRotation:
         self._store.sign_again(new)
         self._brokers.set_monitor_password(next(iter(cookies)), new)
         self._brokers.sign_parameters_again(next(iter(cookies)), new, self._candidates)
+        self._brokers.restart_shovels(next(iter(cookies)), new)
         self._store.sign_again(new)  # again, for what a supervisor was writing just as it switched
         return list(unswitched)
 

@@ -149,14 +149,32 @@ def test_the_opening_of_a_channel_can_be_held_back(broker, fence):
         declaring.result()
 
 
-def test_a_shovel_shows_the_virtual_hosts_that_it_uses(broker):
+@pytest.fixture
+def shovel(broker):
     uri = f"amqp://{USER}:{PASSWORD}@/{VHOST}"
-    shovel = {"src-uri": uri, "src-queue": "shovelled", "dest-uri": uri, "dest-queue": "arrived"}
+    definition = {"src-uri": uri, "src-queue": "shovelled", "dest-uri": uri, "dest-queue": "arrived"}
     code = 'rabbit_runtime_parameters:set(VHost, <<"shovel">>, <<"s">>, maps:to_list(Shovel), none)'
+    assert broker.value(code, VHost=VHOST, Shovel=definition) == "ok"
+    yield
+    broker.value('rabbit_runtime_parameters:clear(VHost, <<"shovel">>, <<"s">>, <<"test">>)', VHost=VHOST)
+
+
+def test_a_shovel_shows_the_virtual_hosts_that_it_uses(broker, shovel):
     described = "[[VHost, Restarts] || {VHost, #{restarts := Restarts}} <- rmqcluster_shovels:describe()]"
 
-    assert broker.value(code, VHost=VHOST, Shovel=shovel) == "ok"
-    try:
-        broker.await_value([[VHOST, True]], described)
-    finally:
-        broker.value('rabbit_runtime_parameters:clear(VHost, <<"shovel">>, <<"s">>, <<"test">>)', VHost=VHOST)
+    broker.await_value([[VHOST, True]], described)
+
+
+def test_a_restarted_shovel_needs_only_the_new_cookie(broker, shovel):
+    running = "[Pid || {_, Pid} <- rmqcluster_shovels:workers()]"
+    code = f"""rmqcluster_cookie:obfuscate_with(<<"NEWCOOKIE">>),
+               rmqcluster_cookie:restart_shovels(rmqcluster_cookie:shovels()),
+               credentials_obfuscation:set_fallback_secret(<<"as after a boot">>),
+               length([exit(Worker, kill) || Worker <- {running}])"""
+
+    assert broker.value(code) == 1
+
+    with broker.channel() as channel:
+        fill(channel, "arrived", "quorum")
+        fill(channel, "shovelled", "quorum", 1)
+        assert len(receive(channel, "arrived", 1)) == 1

@@ -1,5 +1,7 @@
 """Parameters, lists of queues, limits, feature flags and definitions."""
 
+import json
+
 import pytest
 
 from rmqcluster.broker.definitions import large_parameters, live
@@ -100,6 +102,14 @@ def test_the_enabled_feature_flags_are_in_a_file_and_cover_our_table(broker):
 
     assert versions.pending_flags(find_scripts(broker.rig.inherited).version, enabled) == frozenset()
     assert read_flags(path) >= enabled
+
+
+def test_an_account_that_we_have_provisioned_is_known_by_its_tag(broker):
+    account = {"name": "ours", "password_hash": "", "tags": ["rmqcluster"]}
+    record = {"name": "rmqcluster", "value": {"stamp": "abc", "made": [["account", "", "ours"], ["account", "", USER]]}}
+    broker.ctl.import_definitions(json.dumps({"users": [account], "global_parameters": [record]}).encode())
+
+    assert broker.ctl.replicas.look().provisioned[1] == {("account", "", "ours")}
 
 
 def test_the_export_has_what_clients_have_declared(broker):

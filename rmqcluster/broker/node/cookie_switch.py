@@ -2,7 +2,8 @@
 
 Erlang checks the cookie only when a link opens, so existing links stay. Before the switch, each member gets a
 *keyring*: a file that lists the old and new cookies, all of which its supervisor then accepts. Afterwards, the
-monitoring account's password and the signatures of global parameters, which depend on the cookie, are renewed.
+monitoring account's password, the signatures of global parameters and the encrypted URIs of shovels, which all depend
+on the cookie, are renewed.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,6 +19,7 @@ from rmqcluster.broker.node.remote import Remote
 from rmqcluster.errors import CommandFailed
 
 SECONDS = 45.0  # a write to Khepri gives up after 30 s
+SHOVELS_AT_ONCE = 20
 _COOKIE = Modules("rmqcluster_cookie")
 _KEYRING = quoted(KEYRING_VARIABLE)
 
@@ -65,6 +67,13 @@ class CookieSwitch:
                 renewals.append([name, old_signature, new_signature])
         if renewals:
             self._evaluate(node, cookie, _COOKIE.call("renew_signatures", as_json(SIGNATURE), as_json(renewals)))
+
+    def restart_shovels(self, node: str, cookie: Secret) -> None:
+        """Restart all dynamic shovels, so that a member that boots with `cookie` can take them over."""
+        shovels = self._evaluate(node, cookie, _COOKIE.call("shovels"))
+        for start in range(0, len(shovels), SHOVELS_AT_ONCE):
+            batch = as_json(shovels[start : start + SHOVELS_AT_ONCE])
+            self._evaluate(node, cookie, _COOKIE.call("restart_shovels", batch))
 
     def _evaluate(self, node: str, cookie: Secret, expression: str) -> Any:
         return self._remote.evaluate(node, cookie, expression, SECONDS)

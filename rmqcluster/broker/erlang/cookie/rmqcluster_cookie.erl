@@ -2,6 +2,7 @@
 %% KeyringVariable is the environment variable in which each broker has the path of its keyring.
 -module(rmqcluster_cookie).
 -export([write_keyring/2, switch_all/4, switch/3, set_password/2, signatures/1, renew_signatures/2]).
+-export([shovels/0, restart_shovels/1]).
 
 switching_ms() -> 30000.
 
@@ -18,7 +19,31 @@ switch_all(Nodes, KeyringVariable, CookieFile, Cookie) ->
 %% Gives this broker the cookie: first on disk, and then in memory. CookieFile is in the directory of the keyring.
 switch(KeyringVariable, CookieFile, Cookie) ->
     write_secret(filename:join(filename:dirname(os:getenv(KeyringVariable)), CookieFile), Cookie),
+    is_pid(whereis(credentials_obfuscation_svc)) andalso obfuscate_with(Cookie),
     true = erlang:set_cookie(node(), binary_to_atom(Cookie, latin1)).
+
+%% RabbitMQ encrypts the passwords of shovels and federation links with the cookie that it has booted with. From now on
+%% it uses the one that all members will boot with, and can still read what it has encrypted before.
+obfuscate_with(Cookie) ->
+    case credentials_obfuscation:secret() of
+        Cookie -> ok;
+        Earlier ->
+            ok = credentials_obfuscation:set_fallback_secret(Earlier),
+            ok = credentials_obfuscation:set_secret(Cookie)
+    end.
+
+%% Returns [VHost, Name] for each dynamic shovel.
+shovels() ->
+    [[proplists:get_value(vhost, Row), proplists:get_value(name, Row)]
+        || is_pid(whereis(rabbit_shovel_sup)), Row <- rabbit_runtime_parameters:list_component(<<"shovel">>)].
+
+%% Starts these shovels anew from their parameters. The cluster keeps each one's encrypted URIs for a failover, and a
+%% member that has booted with the new cookie could not read those.
+restart_shovels(Shovels) ->
+    [rabbit_shovel_parameters:notify(VHost, <<"shovel">>, Name, Definition, <<"rmqcluster">>)
+        || [VHost, Name] <- Shovels, Definition <- [rabbit_runtime_parameters:value(VHost, <<"shovel">>, Name)],
+           Definition =/= not_found],
+    null.
 
 %% Writes a file atomically, so that a power cut cannot leave it half written. Only its owner can ever read it.
 write_secret(Path, Content) ->
