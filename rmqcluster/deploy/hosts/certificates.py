@@ -102,10 +102,10 @@ def _generated(fleet: HostFleet, *, renew: bool) -> IssuedCertificates:
     directory = project.directory / DIRECTORY
     leaves = {}
     for name in _members(fleet):
-        own_names = [name, fleet.facts[name].host_name, host_of(fleet.hosts[name].destination)]
+        host_name = fleet.facts[name].host_name
+        own_names = [name, host_name, host_of(fleet.hosts[name].destination), *names_for_streams(host_name)]
         names = dict.fromkeys([*own_names, "localhost", "127.0.0.1", *project.tls_names])
-        spare_hosts = names_for_streams(fleet.facts[name].host_name)
-        leaves[name] = Leaf(f"member-{name}", tuple(names), is_client=True, spare_hosts=spare_hosts)
+        leaves[name] = Leaf(f"member-{name}", tuple(names), is_client=True)
     redis_leaves = [Leaf("redis", (fleet.facts[fleet.redis_host].host_name,))] if fleet.redis_host else []
     other_ca = project.provided_files.path(provided.CA) if provided.CA in project.variables else None
     files = local.ensure(directory, [*leaves.values(), *redis_leaves], renew=renew, also_trusted=other_ca)
