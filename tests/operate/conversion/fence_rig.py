@@ -37,6 +37,7 @@ class Member:
         home = layout.make_directory(cluster.demo.node_directory(1), cluster.owner)
         layout.make_directory(home / "conf.d", cluster.owner)
         lines = [line.format(host=HOST, port=self.ports[name]) for name, line in LISTENERS.items()]
+        lines.append("deprecated_features.permit.global_qos = true")
         layout.write(home / "conf.d" / "70-protocols.conf", "\n".join([*lines, ""]), cluster.owner)
         names = ",".join(f"rabbitmq_{name}" for name in (*LISTENERS, "management", "shovel", "amqp1_0"))
         self._plugins = {"RABBITMQ_ENABLED_PLUGINS_FILE": str(layout.write(home / "all", f"[{names}].", cluster.owner))}

@@ -221,6 +221,19 @@ def test_a_busy_queue_with_a_short_ttl_is_named_and_converted(shop):
     assert shop.types()["ticks"] == "quorum"
 
 
+def test_the_plan_tells_a_consumer_with_global_qos_from_others(shop):
+    with shop.channel() as ordinary, shop.channel() as limited:
+        for name, channel in (("orders", ordinary), ("celery", limited)):
+            shop.fill(name, 0)
+            channel.basic_qos(prefetch_count=5, global_qos=channel is limited)
+            channel.basic_consume(name, lambda *_: None)
+
+        plan = json.loads(succeeded(shop.convert("--all", "--plan", "--json")))
+
+    assert [queue["name"] for queue in plan["queues"]] == ["orders"]
+    assert [(reason["queue"], reason["kind"]) for reason in plan["stays_classic"]] == [("celery", "global_qos")]
+
+
 # Consumers without a channel
 
 

@@ -61,5 +61,15 @@ cancels_on_failover(Consumer) -> lists:keymember(<<"x-cancel-on-ha-failover">>, 
 has_global_qos(Channel) ->
     try erpc:call(node(Channel), rabbit_channel, info, [Channel, [global_prefetch_count]], answer_ms()) of
         [{_, Count}] -> Count > 0
-    catch exit:{exception, {Reason, _}} when Reason =:= noproc; Reason =:= normal -> false
+    catch
+        throw:{bad_argument, global_prefetch_count} -> is_limited(Channel);
+        exit:{exception, {Reason, _}} when Reason =:= noproc; Reason =:= normal -> false
+    end.
+
+%% From RabbitMQ 4.4 on, a channel no longer reports its global prefetch, although an operator may still permit one.
+%% Its record of the limiter tells whether it has one.
+is_limited(Channel) ->
+    try sys:get_state(Channel, answer_ms()) of
+        State -> [{lstate, _, IsLimited}] = rmqcluster_tools:find(lstate, State), IsLimited
+    catch exit:{Reason, _} when Reason =:= noproc; Reason =:= normal -> false
     end.
