@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.broker, pytest.mark.timeout(600)]
 
 @pytest.fixture(scope="module")
 def broker():
-    with running_broker() as running:
+    with running_broker() as running, running.cleanup:
         yield running
 
 
