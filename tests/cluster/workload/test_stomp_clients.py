@@ -34,7 +34,7 @@ def refusals(broker, mistake):
 
 def test_a_subscriber_that_has_lost_its_queue_is_disconnected_and_no_other(broker):
     for name in ("lost", "kept", "left"):
-        broker.declare(name, "classic")
+        broker.apps.declare(name, "classic")
     loser, bystander, leaver = (broker.peer("stomp", name) for name in ("lost", "kept", "left"))
     leaver.ask(b"UNSUBSCRIBE\nid:1\nreceipt:2\n\n\0", b"RECEIPT")
     cancelled = "[Name || {{_, {resource, _, _, Name}}, _} <- ets:tab2list(rmqcluster_cancelled)]"
@@ -47,7 +47,6 @@ def test_a_subscriber_that_has_lost_its_queue_is_disconnected_and_no_other(broke
     assert b"Server cancelled subscription" in loser.last_words()
     for peer in (bystander, leaver):
         peer.ask(b"BEGIN\ntransaction:1\nreceipt:3\n\n\0", b"RECEIPT")
-    broker.declare("lost", "classic")
 
 
 def test_a_failed_login_and_a_refused_declaration_are_counted_once(broker):
