@@ -153,3 +153,12 @@ def test_a_renewal_replaces_the_files_of_running_members(secured, monkeypatch):
 def test_a_certificate_with_another_name_needs_restarts(secured, name):
     secured.set(TLS_NAMES=name)
     assert secured.steps() == RESTARTS
+
+
+def test_a_certificate_that_lacks_the_name_for_streams_is_replaced(secured, monkeypatch):
+    assert secured.steps() == []
+    monkeypatch.setattr(certificates, "names_for_streams", lambda host: (f"short-{host}",))
+
+    secured.roll_out()
+
+    assert "short-mq3" in contents.dns_names(installed(secured, layout.CERTIFICATE))
