@@ -46,7 +46,7 @@ Dir::Cache::srcpkgcache "";
 
 
 @dataclass(frozen=True, slots=True)
-class Package:
+class DebianPackage:
     """RabbitMQ as a suite offers it. Its files suit every architecture."""
 
     mirror: str
@@ -74,7 +74,7 @@ def find_mirror() -> str | None:
     return None
 
 
-def find_package(mirror: str, suite: str) -> Package:
+def find_package(mirror: str, suite: str) -> DebianPackage:
     """Return the suite's RabbitMQ. Raises NotRunning if the mirror cannot be read or verified, or has none."""
     with _lists(mirror, suite) as configuration:
         record = _run(["apt-cache", "-c", str(configuration), "show", "--no-all-versions", _PACKAGE])
@@ -82,10 +82,10 @@ def find_package(mirror: str, suite: str) -> Package:
     erlang = re.search(r"^Depends: .*\berlang-[\w-]+ \(>= (?:\d+:)?(\d+)", record, re.MULTILINE)
     if not version or not erlang:
         raise NotRunning(f"{_PACKAGE} of Debian {suite} names no version, or no Erlang:\n{quoted(record, 10)}")
-    return Package(mirror, suite, version[1], version[2], erlang[1])
+    return DebianPackage(mirror, suite, version[1], version[2], erlang[1])
 
 
-def unpack(package: Package, directory: Path) -> None:
+def unpack(package: DebianPackage, directory: Path) -> None:
     """Create `directory` with what the package has in /usr/lib/rabbitmq. Raises NotRunning if it cannot be had."""
     with _lists(package.mirror, package.suite) as configuration:
         work = configuration.parent

@@ -1,11 +1,11 @@
 """Searches conda-forge and installs from it, with micromamba, mamba or conda."""
 
-import json
 import os
 import shutil
 from pathlib import Path
 
 from rmqcluster.base.process import programs
+from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import quoted
 from rmqcluster.errors import NotRunning
 
@@ -27,7 +27,7 @@ def find_versions(package: str, cache: Path) -> list[str]:
     """Return the versions of a package that conda-forge has. Raises NotRunning if it does not name any."""
     result = _run(["search", "--json"], package, cache)
     try:
-        answer = json.loads(result.out)
+        answer = parse_json(result.out)
         builds = answer[package] if package in answer else answer["result"]["pkgs"]  # conda's form, or mamba's
         found = [build["version"] for build in builds]
     except (ValueError, LookupError, TypeError):

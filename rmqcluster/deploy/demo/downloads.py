@@ -8,10 +8,10 @@ import fcntl
 import os
 import re
 import shutil
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 
 from rmqcluster.base.retry import Retry
@@ -27,11 +27,11 @@ _COMPLETE = ".rmqcluster-complete"  # this file marks an installation that has f
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class OfferedVersion:
     """A version of RabbitMQ that a registry has."""
 
     numbers: tuple[int, ...]
-    package: apt.Package | None = None  # None for conda-forge
+    package: apt.DebianPackage | None = None  # None for conda-forge
 
     @property
     def series(self) -> str:
@@ -109,7 +109,7 @@ def _update(newest_here: versions.Series, say: Callable[[str], None]) -> list[st
 def _is_known_newest(series: versions.Series) -> bool:
     """Tell whether the registries have lately had nothing newer than this series."""
     with suppress(OSError):
-        is_recent = 0 <= time.time() - _answer_file().stat().st_mtime < ANSWER_SECONDS
+        is_recent = 0 <= datetime.now(UTC).timestamp() - _answer_file().stat().st_mtime < ANSWER_SECONDS
         answer = versions.series(_answer_file().read_text())
         return is_recent and answer is not None and answer <= series
     return False
@@ -124,21 +124,21 @@ def _prefix(series: str) -> Path:
     return cache() / f"rabbitmq-{series}"
 
 
-def _ask_registries() -> tuple[list[Offer], list[str]]:
+def _ask_registries() -> tuple[list[OfferedVersion], list[str]]:
     """Return what the registries offer, the newest first, and why any of them could not be asked.
 
     A machine without a Debian mirror has only conda-forge, which is no problem.
     """
-    offers: list[Offer] = []
+    offers: list[OfferedVersion] = []
     problems = []
     try:
-        offers += [Offer(_numbers(version)) for version in conda.find_versions(_PACKAGE, cache())]
+        offers += [OfferedVersion(_numbers(version)) for version in conda.find_versions(_PACKAGE, cache())]
     except NotRunning as error:
         problems.append(str(error))
     try:
         if conda.find_program() and (mirror := apt.find_mirror()):  # Debian's package needs conda-forge's Erlang
             package = apt.find_package(mirror, SUITE)
-            offers.append(Offer(_numbers(package.version), package))
+            offers.append(OfferedVersion(_numbers(package.version), package))
     except NotRunning as error:
         problems.append(str(error))
     return sorted(offers, key=lambda offer: offer.numbers, reverse=True), problems
@@ -148,7 +148,7 @@ def _numbers(version: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"\d+", version)[:3]))
 
 
-def _download(offer: Offer, say: Callable[[str], None]) -> None:
+def _download(offer: OfferedVersion, say: Callable[[str], None]) -> None:
     """Install an offer, and mark it as complete. Raises NotRunning if a registry fails."""
     prefix = _prefix(offer.series)
     # An interrupted attempt has left this behind. It cannot be avoided by building elsewhere and renaming,

@@ -92,7 +92,7 @@ class Unstable:
             print(suite, file=questions)
         if self.failing == "lists":
             raise NotRunning("the lists failed")
-        return apt.Package(mirror, suite, f"{self.version}-1", self.version, "29")
+        return apt.DebianPackage(mirror, suite, f"{self.version}-1", self.version, "29")
 
     def unpack(self, package, directory):
         if self.failing == "package":

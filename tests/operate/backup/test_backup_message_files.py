@@ -182,7 +182,7 @@ def test_a_damaged_file_is_refused_before_anything_changes(broker, run, queues, 
     [
         ("backup c.zip --only definitions --queue orders", ExitCode.USAGE, "add --messages"),
         ("backup c.zip --messages --queue absent", ExitCode.USAGE, "no queue absent"),
-        ("backup c.zip --messages --vhost absent", ExitCode.USAGE, "no queue in virtual host absent"),
+        ("backup c.zip --messages --vhost absent", ExitCode.USAGE, "this cluster has no virtual host absent"),
         ("backup c.zip --messages --queue legacy", 1, "is a classic queue"),
         ("restore b.zip", 1, "--add"),
         ("restore b.zip --into other", ExitCode.USAGE, "exactly one --queue"),
