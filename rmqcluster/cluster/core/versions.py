@@ -73,8 +73,9 @@ _DENIED_SINCE: dict[str, tuple[Series, str]] = {
 # What is denied from that series on, although RabbitMQ does not detect its use beforehand.
 _UNDETECTABLE: dict[Series, str] = {
     (4, 3): "global QoS, x-queue-master-locator or AMQP 1.0 addresses of version 1",
-    (4, 4): "a binding key with more than two #, a passive declaration without any permission for its subject, or an "
-    "OAuth 2 provider whose discovery document has http:// endpoints or another issuer",
+    (4, 4): "STOMP's /queue/ for a classic or priority queue in a quorum vhost without naming its type, a binding key "
+    "with more than two #, a passive declaration without any permission for its subject, or an OAuth 2 provider whose "
+    "discovery document has http:// endpoints or another issuer",
 }
 KHEPRI = "khepri_db"
 

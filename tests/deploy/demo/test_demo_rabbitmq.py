@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-import time
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -112,8 +111,10 @@ def unstable(root, monkeypatch):
     return suite
 
 
-def a_day_passes(monkeypatch):
-    monkeypatch.setattr(downloads, "time", Mock(time=lambda: time.time() + downloads.ANSWER_SECONDS + 1))
+def a_day_passes():
+    for answer in downloads.cache().glob("newest-*"):
+        earlier = answer.stat().st_mtime - downloads.ANSWER_SECONDS - 1
+        os.utime(answer, (earlier, earlier))
 
 
 def version_of_member(directory):
@@ -201,7 +202,7 @@ def test_a_new_demo_takes_the_newest_series_and_an_existing_one_keeps_its_own(ro
     acts.create(root / "demo", 1, ME, {}, rabbitmq.choose("auto", print))
     like_conda(root / place, "4.3.6")
     monkeypatch.setenv("PATH", f"{root}/installed/bin", prepend=":")
-    a_day_passes(monkeypatch)
+    a_day_passes()
 
     assert rabbitmq.choose("auto", print).version == "4.3.6"
     assert rabbitmq.wanted(state.load(root / "demo"), "auto", print).version == "4.2.5"
@@ -315,7 +316,7 @@ def test_the_registries_are_asked_once_a_day_until_the_newest_known_series_is_he
     assert {rabbitmq.choose(choice, print).version for choice in ("auto", "newest", "4.3")} == {"4.3.6"}
     assert not (root / "questions").exists()
 
-    a_day_passes(monkeypatch)
+    a_day_passes()
     assert rabbitmq.choose("auto", print).version == "4.4.2"
     (root / "questions").unlink()
     assert rabbitmq.choose("newest", print).version == "4.4.2"
