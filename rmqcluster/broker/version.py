@@ -82,8 +82,8 @@ def find_scripts(environment: Mapping[str, str], named: Path | None = None) -> S
         directory = Path(on_path).resolve().parent
         return Scripts(directory, read_version(directory))
     raise ConfigurationError(
-        f"rabbitmq-server was not found: neither on PATH nor in {DEBIAN_SCRIPTS}. Install RabbitMQ 3.10 or newer, "
-        f"or set {DIRECTORY_VARIABLE}."
+        f"rabbitmq-server was not found: neither on PATH nor in {DEBIAN_SCRIPTS}. "
+        f"Install RabbitMQ {versions.NEWEST_NAME}, or set {DIRECTORY_VARIABLE}."
     )
 
 

@@ -7,7 +7,6 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from rmqcluster.base.amounts import quantity
 from rmqcluster.base.config.policy import MONITOR_USER
 from rmqcluster.base.config.settings import Rights
 from rmqcluster.base.text import listed, printable
@@ -56,18 +55,19 @@ def warnings(comparison: Compared, evaluate: Callable[[str], Any], *, removes: b
         for difference in comparison.differences
         if difference.action is Action.DISABLE
     }
-    closures = [(account, f"account {account} {outcome} its connections") for account, outcome in outcomes.items()]
     by_permissions = _by_permissions(comparison, removes=removes)
     accounts = sorted({*outcomes, *(disconnection.account for disconnection in by_permissions)})
-    connections = defaultdict(list)
-    for account, name in evaluate(_REVOCATION.call("connections_of", as_json(accounts))) if accounts else ():
-        connections[account].append(str(name))
-    for disconnection, condition in by_permissions.items():
-        count = quantity(len(connections[disconnection.account]), "connection")
-        closures.append((disconnection.account, f"{condition}{disconnection}. In all virtual hosts, it has {count}"))
-    for account, closure in closures:
-        if names := connections[account]:
-            yield printable(f"{closure}: {listed(tuple(sorted(names)), CONNECTIONS_SHOWN)}", 1000)
+    connections = evaluate(_REVOCATION.call("connections_of", as_json(accounts))) if accounts else ()
+
+    def names(account: str, vhost: str | None = None) -> tuple[str, ...]:
+        own = (row for row in connections if row[0] == account)
+        return tuple(sorted(str(name) for _, its_vhost, name in own if vhost in (None, its_vhost)))
+
+    closures = {f"account {account} {outcome} its connections": names(account) for account, outcome in outcomes.items()}
+    closures |= {f"{condition}{closed}": names(*closed) for closed, condition in by_permissions.items()}
+    for closure, closed_names in closures.items():
+        if closed_names:
+            yield printable(f"{closure}: {listed(closed_names, CONNECTIONS_SHOWN)}", 1000)
 
 
 def _by_permissions(comparison: Compared, *, removes: bool) -> dict[Disconnection, str]:

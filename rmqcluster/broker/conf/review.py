@@ -17,7 +17,7 @@ from rmqcluster.broker.conf.operator_conf import ENCODING, ConfSetting, advanced
 from rmqcluster.broker.definitions import mistakes as definition_mistakes
 from rmqcluster.broker.definitions import reading as definitions
 from rmqcluster.broker.definitions import task_topology
-from rmqcluster.broker.definitions.desired import vhosts
+from rmqcluster.broker.definitions.desired import ignored_permissions, vhosts
 from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import Purpose
 from rmqcluster.cluster.core.records import Boot
@@ -102,9 +102,9 @@ def _definitions(settings: Settings, version: str | None, findings: Findings, kn
             definitions.check_plugins(file, file_definitions, plugins.listed(settings.paths.enabled_plugins))
     if knows_accounts:
         definitions.check_users(file, file_definitions or {}, operator_files.account_names(settings))
-        provisioned_vhosts = [
-            name.encode(errors="replace") for name in vhosts(operator_files.completed(file_definitions, settings))
-        ]
+        completed = operator_files.completed(file_definitions, settings)
+        findings.warnings += definitions.in_file(file, ignored_permissions(settings, completed or {}))
+        provisioned_vhosts = [name.encode(errors="replace") for name in vhosts(completed)]
         findings.warnings += [
             f"{setting.place}: {setting.shown} names a virtual host that is not provisioned; "
             f"correct it, or add it to {file}"

@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from rmqcluster.base.config.derived import keyed_hash
 from rmqcluster.base.config.settings import Account, Rights, Secret, Settings
+from rmqcluster.base.text import printable
 from rmqcluster.broker.account import HASHING_ALGORITHM, MONITOR_TAGS, MONITOR_USER, monitor_password, password_hash
 from rmqcluster.broker.definitions import hashing, leftovers
 from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST, SealedPassword
@@ -141,6 +142,18 @@ def document(settings: Settings, definitions: Definitions | None, *, hashed: boo
         "permissions": permissions,
     }
     return filled
+
+
+def ignored_permissions(settings: Settings, definitions: Definitions) -> list[str]:
+    """Return a warning for each row that would give one of our accounts other permissions than it gets."""
+    ours = _permissions(settings.accounts, definitions)
+    names = {account.name for account in settings.accounts}
+    return [
+        f"permissions[{index}] has no effect, because the settings define the account {printable(str(row['user']))} "
+        "with its permissions; for others, use an account that only this file defines"
+        for index, row in enumerate(definitions.get("permissions", []))
+        if row.get("user") in names and not any(granted.items() <= row.items() for granted in ours)
+    ]
 
 
 def _limits(connections_max: int | None) -> dict[str, int]:

@@ -216,7 +216,12 @@ def loses_protections(target: str | None, present: Iterable[str | None]) -> bool
 def undetectable(version: str | None) -> str:
     """Return a warning about what an upgrade to `version` may break unnoticed, or "" if nothing is known."""
     features = _UNDETECTABLE.get(series(version) or (0, 0))
-    return f"RabbitMQ {version} denies clients that use {features}, and cannot tell if yours do" if features else ""
+    if not features:
+        return ""
+    return (
+        f"RabbitMQ {version} denies clients that use {features}. Nothing shows whether yours do, so check them: "
+        "see docs/versions.md#supported-upgrades"
+    )
 
 
 def pending_flags(version: str | None, enabled: Flags | None) -> Flags | None:

@@ -97,7 +97,9 @@ def test_an_account_that_somebody_has_made_under_the_same_name_is_left_alone(bro
 def test_the_plan_lists_the_connections(broker, accounts, fate):
     settings = replace(SETTINGS, accounts=(ADMIN, WORKER, *accounts))
     comparison = compared(read_live(broker), DefinitionsSource(DEFINITIONS), settings, lambda given: given)
-    [line] = revocation.warnings(comparison, lambda _: [["blog", "10.0.0.7:4711 -> 10.0.0.1:5672"]], removes=False)
+    [line] = revocation.warnings(
+        comparison, lambda _: [["blog", "blog", "10.0.0.7:4711 -> 10.0.0.1:5672"]], removes=False
+    )
     assert fate in line
     assert line.endswith("its connections: 10.0.0.7:4711 -> 10.0.0.1:5672")
 
@@ -136,10 +138,8 @@ def test_a_new_password_replaces_a_hash_that_cannot_be_checked(broker):
 
 
 READER = {"user": "reader", "vhost": "/fog", "configure": "", "write": "", "read": "^a"}
-CLOSES = (
-    "the permissions of account reader in /fog change, so RabbitMQ closes its connections there. "
-    "In all virtual hosts, it has 2 connections: first, second"
-)
+CLOSES = "the permissions of account reader in /fog change, so RabbitMQ closes its connections there: first, second"
+CONNECTIONS = (("reader", "/fog", "first"), ("reader", "/fog", "second"), ("reader", "other", "elsewhere"))
 
 
 def with_reader(*permissions, **sections):
@@ -155,7 +155,7 @@ def closing_broker():
     return made
 
 
-def planned(broker, definitions, *, removes=False, connections=(("reader", "first"), ("reader", "second"))):
+def planned(broker, definitions, *, removes=False, connections=CONNECTIONS):
     comparison = compared(read_live(broker), DefinitionsSource(definitions), SETTINGS, lambda given: given)
     return list(revocation.warnings(comparison, lambda _: connections, removes=removes))
 
@@ -163,7 +163,7 @@ def planned(broker, definitions, *, removes=False, connections=(("reader", "firs
 def test_the_plan_names_an_account_whose_permissions_are_edited(closing_broker):
     edited = with_reader(READER | {"read": ".*"})
     assert planned(closing_broker, edited) == [CLOSES]
-    assert planned(closing_broker, edited, connections=()) == []
+    assert planned(closing_broker, edited, connections=CONNECTIONS[2:]) == []
     assert planned(closing_broker, with_reader(READER)) == []
     closing_broker.version = "4.4.1"
     assert planned(closing_broker, edited) == []

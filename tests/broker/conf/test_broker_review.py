@@ -135,6 +135,18 @@ def test_no_generated_key_overrides_the_operator_in_silence(files):
         assert files.effective()[key] == "7" or key in "".join(found.mistakes + found.warnings)
 
 
+def test_permissions_for_an_account_of_the_settings_are_reported_unless_it_gets_the_same(files):
+    account = files.settings.accounts[0].name
+    [granted] = [row for row in document(files.settings, None)["permissions"] if row["user"] == account]
+    files.define(permissions=[granted])
+    assert review.files(files.settings, "4.2.5").warnings == []
+
+    files.define(permissions=[granted | {"configure": "^own"}])
+    [warning] = review.files(files.settings, "4.2.5").warnings
+
+    assert "permissions[0] has no effect" in warning
+
+
 def test_a_key_that_is_set_twice_is_reported_but_not_the_official_images(files):
     (files.root / "conf.d").mkdir()
     (files.root / "conf.d/10-defaults.conf").write_text("loopback_users.guest = false\nlog.console = true\n")

@@ -12,6 +12,7 @@ from functools import partial
 import pytest
 
 from rmqcluster.broker.erlang import as_json, json_answer
+from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.node import boot_step
 from rmqcluster.cluster.core.model import BrokerPhase, Policy, Purpose
 from rmqcluster.cluster.core.queues import part_faults
@@ -26,8 +27,8 @@ pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.xdist_group("sta
 RESTART = Boot(Purpose.DATA, "c1")
 GRACE_SECONDS = Policy().grace_seconds
 IS_BACK = "rabbit_boot_state:get() =:= ready andalso length(rabbit_nodes:list_running()) =:= 3"
-RENAME_TERM = "persistent_term:put({1}, persistent_term:get({0})), persistent_term:erase({0})"
-KEPT_IDENTITY = "{rmqcluster_code, rmqcluster_stale_identity}"
+[COPIER] = Modules("rmqcluster_code").names  # a broker needs this module to ask the others
+RELOAD_COPIER = f"""code:load_binary({COPIER}, "", element(2, persistent_term:get({{rmqcluster_code, {COPIER}}})))"""
 
 
 @contextmanager
@@ -270,12 +271,12 @@ def test_a_replica_that_has_diverged_is_named_and_rebuilt(brokers):
         fill(on, "diverged", OLD)
     old = directory(away, "diverged")
     server = ra_name(away, "diverged")
-    evaluate(away, RENAME_TERM.format(KEPT_IDENTITY, "hidden"))  # it now cannot ask the others
+    evaluate(away, f"code:delete({COPIER})")
     with cut_off(away, others), channel(others[0]) as on:
         redeclare(on, "diverged")
     await_true(away, f"element(1, ra:members({{local, {{{server}, node()}}}}, 500)) =:= ok")
     assert directory(away, "diverged") == old
-    evaluate(away, RENAME_TERM.format("hidden", KEPT_IDENTITY))
+    evaluate(away, f"element(1, {RELOAD_COPIER})")
     evaluate(away, "rmqcluster_stale ! {nodeup, node()}")
 
     def to_rebuild():

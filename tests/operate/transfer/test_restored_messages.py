@@ -140,12 +140,14 @@ def test_mqtt_messages_that_no_amqp_publisher_could_send_come_back(shop):
     longest_expiry = b"\2" + struct.pack("!I", 2**32 - 1)
     copies = b"\x26" + text("CC") + text("anna") + b"\x26" + text("BCC") + text("ben")
     publish_with_mqtt_5(shop, [("a", b""), ("a", longest_expiry), ("a", copies), ("k" * 300, b"")])
+    longest = shop.evaluate(PEEK.format(2), "session")
+    assert longest in (["a", (2**32 - 1) * 1000], ["a", 3650 * 86_400_000])  # newer brokers cut it to ten years
     shop.back_up()
     shop.lose()
 
     shop.restore()
 
-    assert shop.evaluate(PEEK.format(2), "session") == ["a", (2**32 - 1) * 1000]
+    assert shop.evaluate(PEEK.format(2), "session") == longest
     assert shop.evaluate(PEEK.format(4), "session")[0] == "k" * 300
     deliveries = [shop.channel.basic_get("session", auto_ack=True) for _ in range(3)]
     assert [body for _, _, body in deliveries] == [b"0", b"1", b"2"]

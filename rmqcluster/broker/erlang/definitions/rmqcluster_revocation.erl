@@ -5,9 +5,9 @@
 actor() -> <<"rmqcluster">>.
 closing_ms() -> 10000.
 
-%% Returns the open connections of these accounts, each as [Account, Name].
+%% Returns the open connections of these accounts, each as [Account, VHost, Name].
 connections_of(Accounts) ->
-    [[Account, field(name, Connection)]
+    [[Account, field(vhost, Connection), field(name, Connection)]
         || Account <- Accounts, Connection <- rabbit_connection_tracking:list_of_user(Account)].
 
 %% Closes the connections that these accounts have now, after DelayMs, and returns their number. Later ones stay open.
@@ -45,4 +45,4 @@ is_closed(Connection) ->
 
 %% Reads RabbitMQ's record `tracked_connection`.
 field(Name, Connection) ->
-    element(map_get(Name, #{node => 3, name => 5, pid => 6, protocol => 7, type => 8}), Connection).
+    element(map_get(Name, #{node => 3, vhost => 4, name => 5, pid => 6, protocol => 7, type => 8}), Connection).
