@@ -56,7 +56,7 @@ class Bench:
             disk=DiskKind.DATA,
             broker=BrokerPhase.READY,
             cluster_id=CLUSTER_ID,
-            version="3.10.8",
+            version="4.4.2",
             mutual=True,
             view=view,
             listed=frozenset(NODES),
