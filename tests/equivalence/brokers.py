@@ -1,0 +1,92 @@
+"""The two brokers that are compared: RabbitMQ alone, and a cluster with no settings.
+
+`python -m tests.equivalence.brokers FILE` keeps both running until it is interrupted, and writes their addresses into
+that file for `python -m tests.equivalence --brokers FILE`.
+"""
+
+import argparse
+import json
+import os
+import signal
+from contextlib import closing, contextmanager, suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+import httpx
+
+from rmqcluster.broker.version import find_scripts
+from rmqcluster.deploy.demo import rabbitmq, tcp_ports
+from tests.support import stock
+from tests.support.clusters.cluster import HOST, Cluster
+from tests.support.common import PATIENCE_SECONDS
+
+# A new cluster permits these queues. RabbitMQ 4.3 alone refuses them, which would leave nothing to compare.
+SETTINGS_ALONE = ("deprecated_features.permit.transient_nonexcl_queues = true",)
+SETTINGS_OF_NEW_CLUSTER = {"RMQCLUSTER_QUORUM_VHOSTS": "all"}  # `init` and `demo` choose it, but `Cluster` does not
+
+
+@dataclass(frozen=True)
+class Broker:
+    amqp_ports: list[int]  # one for each member
+    management_port: int
+    user: str
+    password: str
+
+    def management(self):
+        url = f"http://{HOST}:{self.management_port}/api/"
+        return httpx.AsyncClient(
+            base_url=url, auth=(self.user, self.password), timeout=PATIENCE_SECONDS, trust_env=False, verify=False
+        )
+
+
+@contextmanager
+def rabbitmq_alone():
+    scripts = find_scripts(os.environ)
+    with stock.stock_brokers(scripts, settings=SETTINGS_ALONE, plugins="[rabbitmq_management].\n") as brokers:
+        yield Broker(brokers.amqp, brokers.management[0], stock.USER, stock.PASSWORD)
+
+
+def broker_of_cluster(cluster):
+    nodes = cluster.demo.nodes
+    return Broker([node.amqp_port for node in nodes], nodes[0].management_port, "admin", cluster.secret("admin"))
+
+
+@contextmanager
+def started(members):
+    """Yields RabbitMQ alone and our cluster."""
+    with rabbitmq_alone() as alone, closing(Cluster(members, SETTINGS_OF_NEW_CLUSTER)) as cluster:
+        cluster.form()
+        yield alone, broker_of_cluster(cluster)
+
+
+def prepare_program():
+    """Does for a program what `conftest.py` does for the tests, and lets SIGTERM stop the brokers."""
+    if ports := os.environ.get("TEST_PORTS"):
+        tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    print(f"RabbitMQ {rabbitmq.activate().version}", flush=True)
+
+
+def read_addresses(file):
+    return [Broker(**fields) for fields in json.loads(file.read_text())]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("file", type=Path)
+    parser.add_argument("--members", type=int, default=1)
+    asked = parser.parse_args()
+    prepare_program()
+    with suppress(KeyboardInterrupt), started(asked.members) as brokers:
+        try:
+            asked.file.touch(0o600)
+            asked.file.write_text(json.dumps([asdict(broker) for broker in brokers]))
+            print(f"Both are running. To stop them, press Ctrl-C or type: kill {os.getpid()}", flush=True)
+            while True:
+                signal.pause()
+        finally:
+            asked.file.unlink(missing_ok=True)
+
+
+if __name__ == "__main__":
+    main()

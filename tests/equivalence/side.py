@@ -1,0 +1,294 @@
+"""One run of a program on one broker: its clients, what they observe, and the barriers that the broker answers."""
+
+import asyncio
+import re
+import zlib
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass
+
+from pika import spec
+
+from tests.equivalence.observations import Aspect, Consumer, Delivery, Ledger, Observation
+from tests.equivalence.wire import BY_CLIENT, Channel, Closed, Connection
+
+OWN_NAME = re.compile(r"[qe]\d|delay")  # the queues and exchanges of a program
+NOT_FOUND = 404
+OBSERVER = "z"  # the connection that counts the queues; those of a program begin at "a"
+
+
+@dataclass(frozen=True)
+class Held:
+    """A delivery that is not acknowledged yet."""
+
+    step: int
+    consumer: Consumer
+    tag: int
+    message: str
+
+
+class ClientChannel(Channel):
+    """A channel of the program, which writes down what it receives."""
+
+    def __init__(self, connection, number, side, name):
+        super().__init__(connection, number)
+        self._side, self.name = side, name
+        self.mode, self.prefetch, self.last_declared = None, 0, ""
+        self.consumers = {}  # by tag
+        self.ended = set()  # the consumers that were cancelled
+        self.asking = None  # the consumer whose `basic.consume` or `basic.get` was sent last
+        self.held = []
+        self.uncommitted = []  # pairs of a `Held` and whether it is taken
+        self._unconfirmed, self._published = {}, 0
+        self._all_confirmed = None
+
+    def publish(self, message, method, properties, body):
+        self._side.ledger.published[message] += 1
+        self._published += 1
+        self._unconfirmed[self._published] = message
+        self.send(method, properties, body)
+
+    async def await_confirms(self):
+        if self.closed:
+            raise self.closed
+        if self.mode == "confirm" and self._unconfirmed:
+            self._all_confirmed = asyncio.get_running_loop().create_future()
+            await self.outcome_of(self._all_confirmed)
+
+    def holders(self):
+        """Returns the queue of each `basic.get` and each cancelled consumer whose delivery is not settled yet."""
+        consumers = [one.consumer for one in [*self.held, *(held for held, _ in self.uncommitted)]]
+        return [one.queue for one in consumers if one.is_get] + [one.queue for one in self.ended & set(consumers)]
+
+    async def cancel(self, tag, nowait=False):
+        self.ended |= {self.consumers[tag]} if tag in self.consumers else set()
+        return await self.ask(spec.Basic.Cancel(tag, nowait))
+
+    async def ask(self, method):
+        """Sends a method, and writes down and returns its answer if it has one."""
+        if method.synchronous and not getattr(method, "nowait", False):
+            self._side.note_answer(self, answer := await self.call(method))
+            return answer
+        self.send(method)
+        return None
+
+    def forget_unconfirmed(self):
+        self._unconfirmed = {}
+
+    def settle(self, held, is_taken):
+        self.held = [one for one in self.held if one not in held]
+        if self.mode == "tx":
+            self.uncommitted += [(one, is_taken) for one in held]
+        elif is_taken:
+            self._side.ledger.taken.update(one.message for one in held)
+
+    async def commit(self):
+        """Even a commit that fails has settled its deliveries."""
+        self._side.ledger.taken.update(one.message for one, is_taken in self.uncommitted if is_taken)
+        self.uncommitted = []
+        return await self.call(spec.Tx.Commit())
+
+    def on_method(self, method, properties, body):
+        match method:
+            case spec.Basic.Deliver():
+                self._on_delivery(self.consumers[method.consumer_tag], method, properties, body)
+            case spec.Basic.GetOk():
+                self._on_delivery(self.asking, method, properties, body)
+            case spec.Basic.ConsumeOk():
+                self.consumers[method.consumer_tag] = self.asking
+            case spec.Basic.Cancel():
+                self._side.seen.add(Aspect.CANCELLED, self.consumers[method.consumer_tag].name, True)
+            case spec.Basic.Return():
+                self._side.seen.add(Aspect.PUBLISHED, name_in(body), f"return {method.reply_code}")
+                self._side.ledger.refused[name_in(body)] += 1
+            case spec.Basic.Ack() | spec.Basic.Nack():
+                self._on_confirm(method)
+            case _:
+                self._on_change_of_mode(method)
+
+    def _on_change_of_mode(self, method):
+        match method:
+            case spec.Confirm.SelectOk() if self.mode is None:
+                self.mode, self._published = "confirm", 0
+            case spec.Tx.SelectOk():
+                self.mode = "tx"
+            case spec.Tx.CommitOk() | spec.Tx.RollbackOk():
+                self.held += [one for one, _ in self.uncommitted]
+                self.uncommitted, self._unconfirmed = [], {}
+
+    def _on_delivery(self, consumer, method, properties, body):
+        message = name_in(body)
+        if consumer.no_ack:
+            self._side.ledger.taken[message] += 1
+        else:
+            self.held.append(Held(self._side.step, consumer, method.delivery_tag, message))
+        held = sum(one.consumer == consumer for one in self.held)
+        traits = self._side.in_program(traits_of(method, properties, body))
+        self._side.seen.add_delivery(Delivery(message, consumer, traits, held))
+
+    def _on_confirm(self, method):
+        last, is_nack = method.delivery_tag, isinstance(method, spec.Basic.Nack)
+        for number in [one for one in self._unconfirmed if one <= last] if method.multiple else [last]:
+            message = self._unconfirmed.pop(number, "a message that was confirmed before")
+            self._side.seen.add(Aspect.PUBLISHED, message, "nack" if is_nack else "ack")
+            self._side.ledger.refused[message] += is_nack
+        if not self._unconfirmed:
+            self._end_wait(None)
+
+    def on_close(self, closed):
+        self._end_wait(closed)
+        self.held = []
+        if closed.code != BY_CLIENT:
+            self._side.ledger.refused.update(self._unconfirmed.values())
+            self._side.seen.add(Aspect.CLOSED, self.name, closed.code)
+            self._side.seen.error_texts.append(self._side.in_program(closed.text))
+
+    def _end_wait(self, result):
+        if self._all_confirmed and not self._all_confirmed.done():
+            self._all_confirmed.set_result(result)
+
+
+def name_in(body):
+    return body.partition(b" ")[0].decode() or "(empty)"
+
+
+def traits_of(method, properties, body):
+    """Returns all that a consumer can see of a message, except its tags and the times of its deaths."""
+    traits = {name: getattr(method, name) for name in ("redelivered", "exchange", "routing_key")}
+    traits |= {name: value for name, value in vars(properties).items() if value is not None and name != "headers"}
+    for name, value in (properties.headers or {}).items():
+        traits[f"header {name}"] = [death | {"time": None} for death in value] if name == "x-death" else value
+    return traits | {"body": zlib.crc32(body)}
+
+
+class Side:
+    """A channel's name, such as `a2`, begins with that of its connection. Connections take the members in turn.
+
+    Each run puts its own `prefix` before the names of its queues, exchanges and policies, so it meets no earlier one.
+    """
+
+    def __init__(self, place, prefix):
+        self.place, self.prefix = place, prefix
+        self.step, self.seen, self.ledger = 0, Observation(), Ledger()
+        self.connections, self.channels = {}, {}
+        self.queues = {}  # those that may exist -> the connection that may use it
+        self.server_names = {}  # by the name in the program
+        self.to_delete = set()  # paths of the management API
+        self._probes = {}
+
+    def on_broker(self, value):
+        """Returns the value with the names that this run uses on the broker."""
+        return _with_texts(value, self._name_on_broker)
+
+    def _name_on_broker(self, text):
+        return self.server_names.get(text, self.prefix + text) if OWN_NAME.fullmatch(text) else text
+
+    def in_program(self, value):
+        return _with_texts(value, self._text_in_program)
+
+    def _text_in_program(self, text):
+        for name, given in self.server_names.items():
+            text = text.replace(given, name)
+        return text.replace(self.prefix, "")
+
+    def begin_step(self):
+        self.step, self.seen = self.step + 1, Observation()
+        for channel in self.channels.values():
+            if channel.mode is None:
+                channel.forget_unconfirmed()
+
+    async def connection(self, name):
+        if name not in self.connections or self.connections[name].control.closed:
+            self.connections[name] = await Connection.open(self.place.broker, ord(name) - ord("a"), self.place.vhost)
+        return self.connections[name]
+
+    async def channel(self, name):
+        """Returns this channel. Like a client library, it opens one that has ended again, in the same mode."""
+        before = self.channels.get(name)
+        if before is None or before.closed:
+            channel = self.channels[name] = await (await self.connection(name[0])).channel(ClientChannel, self, name)
+            if before and before.mode:
+                await channel.call(spec.Tx.Select() if before.mode == "tx" else spec.Confirm.Select())
+        return self.channels[name]
+
+    def open_channels(self):
+        return [channel for channel in self.channels.values() if not channel.closed]
+
+    def note_answer(self, channel, answer):
+        count = f"({answer.message_count})" if hasattr(answer, "message_count") else ""
+        self.seen.add(Aspect.ANSWERS, channel.name, answer.NAME + count)
+        if isinstance(answer, spec.Queue.DeclareOk) and OWN_NAME.fullmatch(self.in_program(answer.queue)):
+            self.seen.values[Aspect.TOLD_CONSUMERS, self.in_program(answer.queue)] = answer.consumer_count
+
+    async def look(self):
+        """Lets the broker work off what it has got, counts the queues, and returns the outline of this step."""
+        await self._ping()
+        await self.place.await_log()
+        await asyncio.gather(*map(self._count, self.queues))
+        await self._ping()
+        self.seen.holders = Counter(queue for channel in self.open_channels() for queue in channel.holders())
+        return self.seen.outline()
+
+    async def _ping(self):
+        await asyncio.gather(*(channel.ping() for channel in self.open_channels()))
+
+    async def _count(self, queue):
+        if self.seen.values.get((Aspect.READY, queue)) == f"error {NOT_FOUND}":
+            return  # Only a later step can declare it again.
+        try:
+            connection = await self.connection(self.queues[queue])
+            probe = self._probes.get(queue)
+            if probe is None or probe.closed or probe.connection is not connection:
+                probe = self._probes[queue] = await connection.channel()
+            answer = await probe.call(spec.Queue.Declare(queue=self.on_broker(queue), passive=True))
+            ready, consumers = answer.message_count, answer.consumer_count
+        except Closed as closed:
+            ready, consumers = f"error {closed.code}", 0
+        self.seen.values |= {(Aspect.READY, queue): ready, (Aspect.CONSUMERS, queue): consumers}
+
+    def existing_queues(self):
+        return [queue for queue in self.queues if isinstance(self.seen.values.get((Aspect.READY, queue)), int)]
+
+    async def stop_consuming(self):
+        for channel in self.open_channels():
+            with suppress(Closed):
+                for tag in list(channel.consumers):
+                    await channel.cancel(tag)
+
+    async def take_held(self):
+        """Acknowledges all that the clients hold, and rolls back what they have not committed."""
+        for channel in self.open_channels():
+            with suppress(Closed):
+                if channel.mode == "tx":
+                    await channel.call(spec.Tx.Rollback())
+                if channel.held:
+                    channel.send(spec.Basic.Ack(0, multiple=True))
+                    channel.settle(channel.held, is_taken=True)
+                if channel.mode == "tx":
+                    await channel.commit()
+
+    async def drain(self, queues):
+        for queue in queues:
+            with suppress(Closed):
+                channel = await self.channel(f"{self.queues[queue]}-{queue}")
+                channel.asking = Consumer("the last consumer", queue, no_ack=True)
+                await channel.call(spec.Basic.Consume(queue=self.on_broker(queue), no_ack=True))
+
+    async def clean_up(self):
+        """Removes all that the run has made, and returns how many queues of each type were left."""
+        await asyncio.gather(*(connection.close() for connection in self.connections.values()))
+        queues = await self.place.queues()
+        for path in [*(f"queues/{self.place.vhost}/{name}" for name in queues), *self.to_delete]:
+            await self.place.management.delete(path)
+        return Counter(queues.values())
+
+
+def _with_texts(value, change):
+    match value:
+        case str():
+            return change(value)
+        case dict():
+            return {key: _with_texts(one, change) for key, one in value.items()}
+        case list():
+            return [_with_texts(one, change) for one in value]
+    return value
