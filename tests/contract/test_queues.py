@@ -4,6 +4,7 @@ import time
 
 import pika
 import pytest
+from pika.exceptions import ChannelClosedByBroker
 
 from rmqcluster.broker.node import mover
 from rmqcluster.broker.workload.sampler import Sampler
@@ -86,6 +87,78 @@ def test_a_boot_step_can_choose_the_type_of_a_declared_queue(broker):
         "rabbit_classic_queue",
         "rabbit_quorum_queue",
     ]
+
+
+def test_a_channel_can_mark_the_queue_that_it_has_just_declared(broker):
+    with broker.channel() as channel:
+        channel.queue_declare("untyped", durable=True)
+        fill(channel, "typed", "quorum")
+
+    marked = broker.value("rmqcluster_untyped:names()")
+    assert [VHOST, "untyped"] in marked
+    assert [VHOST, "typed"] not in marked
+
+
+def test_a_quorum_queue_has_an_empty_log_only_until_it_has_started(broker):
+    code = """[rmqcluster_creation:has_empty_log(Server) || Server <- [server(Q), {not_started, node()}]]
+              ++ [rmqcluster_ra:counter(element(1, server(Q)), last_index, 0) > 0]"""
+    with broker.channel() as channel:
+        fill(channel, "started", "quorum")
+
+    assert broker.value(code, Q="started") == [False, True, True]
+
+
+def test_the_answer_to_a_commit_can_be_held_back_and_turned_into_an_error(broker):
+    with broker.channel() as channel:
+        fill(channel, "full", "quorum", 2, {"x-max-length": 1, "x-overflow": "reject-publish"})
+        fill(channel, "roomy", "quorum")
+        transactional = channel.connection.channel()
+        transactional.tx_select()
+        transactional.basic_publish("", "roomy", b"")
+        transactional.tx_commit()
+        transactional.basic_publish("", "full", b"")
+
+        with pytest.raises(ChannelClosedByBroker, match="partial tx completion"):
+            transactional.tx_commit()
+
+
+def test_a_subscription_for_no_message_counts_as_a_use_of_a_quorum_queue(broker):
+    latest_time = (
+        "in_queue(Q, fun(State) -> lists:max([Field || Field <- tuple_to_list(State), is_integer(Field)]) end)"
+    )
+    with broker.channel() as channel:
+        fill(channel, "postponed", "quorum", 1, {"x-expires": HOUR_MS})
+        before = broker.value(latest_time, Q="postponed")
+
+        broker.value("rmqcluster_expiry:postpone(queue(Q))", Q="postponed")
+
+        broker.shows(True, lambda: broker.value(latest_time, Q="postponed") > before)
+        method, _, _ = channel.basic_get("postponed")
+        assert not method.redelivered
+
+
+def test_a_quorum_queue_shows_the_argument_of_an_exclusive_consumer(broker):
+    with broker.channel() as channel:
+        channel.queue_declare("guarded", durable=True)
+        channel.basic_consume("guarded", print, exclusive=True)
+
+        with pytest.raises(ChannelClosedByBroker, match="in exclusive use"):
+            channel.connection.channel().basic_consume("guarded", print)
+
+
+def test_policies_can_be_matched_against_a_queue_of_either_type_that_does_not_exist(broker):
+    code = """Policy = [{vhost, VHost}, {name, <<"p">>}, {pattern, <<".*">>}, {'apply-to', <<"queues">>}, {priority, 0},
+                        {definition, [{<<"queue-mode">>, <<"lazy">>}, {<<"max-length">>, 5}]}],
+              Queue = rmqcluster_untyped:record(name(<<"absent">>), [], rabbit_quorum_queue),
+              tuple_to_list(rmqcluster_untyped:correction(Queue, [Policy]))"""
+
+    assert broker.value(code, VHost=VHOST) == [0, {"max-length": 5}]
+
+
+def test_a_feature_flag_tells_whether_global_qos_is_permitted(broker):
+    assert broker.value(
+        "rmqcluster_prefetch:permits_global_qos() =:= rabbit_deprecated_features:is_permitted(global_qos)"
+    )
 
 
 def test_the_prefetch_of_a_running_consumer_can_be_changed(broker):

@@ -75,7 +75,8 @@ def parse(answer: Any) -> Live:
     """Parse the answer to `EXPRESSION`. Raises CommandFailed if it has another shape."""
     try:
         sections = {section: answer[section] for section in SECTIONS}
-        sections["parameters"] = [row for row in sections["parameters"] if not deliveries.is_derived(row)]
+        for section in ("policies", "parameters"):
+            sections[section] = [row for row in sections[section] if not deliveries.is_derived(section, row)]
         return Live(compacted(sections), answer["version"])
     except (AttributeError, KeyError, TypeError) as error:
         raise CommandFailed(f"the broker reported its definitions in an unknown form: {error}") from error

@@ -179,8 +179,8 @@ def _belongs_to_broker(section: str, row: Row) -> bool:
     name = str(row.get("name"))
     if section == "global_parameters":
         return name in _OF_THE_CLUSTER or large_parameters.is_part(name, of=PARAMETER)
-    if section == "parameters":
-        return deliveries.is_derived(row)
+    if section in ("policies", "parameters"):
+        return deliveries.is_derived(section, row)
     return row.get("user") == "guest" or (section in ("queues", "exchanges") and name.startswith("amq."))
 
 

@@ -284,7 +284,7 @@ def _restorable(saved: Inventory, section: str) -> Iterator[Row]:
     durable_queues = {(row.get("vhost"), row.get("name")) for row in saved.rows("queues") if row.get("durable")}
     for row in rings.in_order(saved) if section == "bindings" else saved.rows(section):
         name = str(row.get("name"))
-        if is_derived(row) or is_task_row(section, row):
+        if is_derived(section, row) or is_task_row(section, row):
             continue
         if section == "users":
             # Drop our tag: unless the settings define this account, the operator manages it from now on.

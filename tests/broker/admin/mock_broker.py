@@ -64,7 +64,7 @@ class Broker:
             return True
         if expression == live.TAKE_OVER:
             return self.request
-        if expression == discards.EXCLUSIVE_QUEUES:
+        if expression in (discards.EXCLUSIVE_QUEUES, discards.UNTYPED_QUEUES):
             return []
         if ":count_messages(" in expression:
             names = json.loads(base64.b64decode(re.findall(r'decode\(<<"(.*?)">>', expression)[-1]))

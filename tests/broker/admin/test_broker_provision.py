@@ -567,9 +567,12 @@ def test_delivery_limits_are_lifted_only_once_the_cluster_is_provisioned() -> No
 def test_an_exported_policy_that_the_broker_derives_is_not_imported() -> None:
     value = {"pattern": ".*", "priority": 1, "definition": {"max-length": 5, "delivery-limit": 10**9}}
     derived = {"vhost": "/fog", "component": "operator_policy", "name": "rmqcluster-unlimited-cap", "value": value}
+    correction = {"vhost": "/fog", "name": "rmqcluster-untyped.0123456789", **value}
     broker = Broker()
-    Provisioner(SETTINGS, {**(DEFINITIONS or {}), "parameters": [derived]}, broker).provision("c1")
+    exported = {**(DEFINITIONS or {}), "parameters": [derived], "policies": [correction]}
+    Provisioner(SETTINGS, exported, broker).provision("c1")
     assert broker.of("parameters") == []
+    assert correction["name"] not in str(broker.of("policies"))
 
 
 def test_the_record_keeps_the_id_from_before_a_recover():

@@ -26,10 +26,12 @@ def imposed(definition, name="p", priority=0):
     return "parameters", {"vhost": "/", "component": "operator_policy", "name": name, "value": value}
 
 
-def scene(present, imported, removed=(), kind="quorum", arguments=None, backlog=FULL):
+def scene(present, imported, removed=(), kind="quorum", arguments=None, backlog=FULL, is_untyped=False):
     """A broker with one queue, the changes of its policies, and what counts its messages."""
 
     def evaluate(expression):
+        if expression == discards.UNTYPED_QUEUES:
+            return [["/", "q"]] if is_untyped else []
         return [] if expression == discards.EXCLUSIVE_QUEUES else [backlog and backlog._asdict()]
 
     definitions = {name: [row for section, row in present if section == name] for name in ("policies", "parameters")}
@@ -145,3 +147,10 @@ def test_an_edit_fills_a_queue_only_with_a_lower_limit_that_refuses_publishers(o
 def test_removing_a_policy_fills_a_queue_through_the_one_that_it_shadowed():
     shield = policy(LONG, "shield", priority=1)
     assert discards.may_fill_queues(*scene([shield, policy(REFUSING)], [], [shield]))
+
+
+@pytest.mark.parametrize(("is_untyped", "expected"), [(True, [290]), (False, [])])
+def test_a_policy_that_quorum_queues_ignore_counts_for_one_whose_client_named_no_type(is_untyped, expected):
+    assert lost([], [policy(SHORT | {"queue-mode": "lazy"})], is_untyped=is_untyped) == expected
+    shadow = policy({"queue-mode": "lazy"}, "shadow", priority=1)
+    assert lost([policy(SHORT), shadow], [], removed=[shadow], is_untyped=is_untyped) == expected

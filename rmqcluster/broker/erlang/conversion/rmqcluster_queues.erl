@@ -54,7 +54,8 @@ replace(Entry) ->
             _ -> kept
         end
     after
-        repair(Entry)
+        repair(Entry),
+        rmqcluster_untyped:is_marked(Old) andalso rmqcluster_untyped:mark(queue(Entry))
     end.
 
 %% Declares the queue if it is missing, moves the bindings from the helper back to it, and starts the missing replicas

@@ -1,5 +1,6 @@
-%% Lifts RabbitMQ's default delivery limit wherever nobody has chosen a limit. rmqcluster_deliveries_plan.erl decides
-%% which operator policies that takes; this process watches the vhosts and their operator policies, and sets them.
+%% Lifts RabbitMQ's default delivery limit wherever nobody has chosen a limit, and gives the untyped queues
+%% (shared/rmqcluster_untyped.erl) the settings of policies that quorum queues ignore. rmqcluster_deliveries_plan.erl
+%% decides which policies that takes; this process watches the vhosts and their policies, and sets them.
 %%
 %% It runs inside the broker because a failing consumer uses up 20 deliveries within a second, and because a copy of a
 %% policy has to follow every change of that policy at once. It runs on the broker of the latest lease holder, and goes
@@ -7,7 +8,10 @@
 -module(rmqcluster_deliveries).
 -export([renew/1]).
 
-%% Starts the process here, stops it elsewhere, and has it check every vhost. Prefix begins the names of its policies.
+answer_ms() -> 1000.
+
+%% Starts the process here, stops it elsewhere, and has it check every vhost. Prefix begins the names of its
+%% operator policies.
 renew(Prefix) ->
     Watcher = case whereis(rmqcluster_deliveries) of
         undefined -> spawn(fun() -> start(Prefix) end);
@@ -20,34 +24,70 @@ renew(Prefix) ->
 start(Prefix) ->
     true = group_leader(whereis(init), self()),
     case catch register(rmqcluster_deliveries, self()) of
-        true -> watch(Prefix, #{}, 0);
+        true -> watch(Prefix, #{}, all, 0);
         _ -> ok
     end.
 
-%% Checked maps each vhost to the operator policies with which it was last checked. A change of ours is a change too,
-%% so every write is followed by another check.
-watch(Prefix, Checked, Pause) ->
+%% Checked maps each vhost to the {Policies, OperatorPolicies} with which it was last checked. A change of ours is a
+%% change too, so every write is followed by another check. Due is `all` or `changed`.
+watch(Prefix, Checked, Due, Pause) ->
     receive
         stop -> ok;
-        renew -> watch(Prefix, #{}, 0);
-        _ -> watch(Prefix, Checked, Pause)
+        renew -> watch(Prefix, Checked, all, 0);
+        _ -> watch(Prefix, Checked, Due, Pause)
     after Pause ->
-        {Microseconds, Now} = timer:tc(fun() -> try operator_policies() catch _:_ -> #{} end end),
-        _ = [check(Prefix, VHost) || {VHost, Policies} <- maps:to_list(Now),
-                                     maps:find(VHost, Checked) =/= {ok, Policies}],
+        {Microseconds, Now} = timer:tc(fun() -> try policies() catch _:_ -> #{} end end),
+        _ = [check(Prefix, VHost, maps:get(VHost, Checked, Policies), Policies)
+             || {VHost, Policies} <- maps:to_list(Now),
+                Due =:= all orelse maps:find(VHost, Checked) =/= {ok, Policies}],
         %% With very many vhosts, looking takes no more than a fiftieth of the time.
-        watch(Prefix, Now, max(100, min(5000, Microseconds div 20)))
+        watch(Prefix, Now, changed, max(100, min(5000, Microseconds div 20)))
     end.
 
-operator_policies() ->
+policies() ->
     true = rabbit:is_running(),
-    Add = fun(Policy, ByVHost) ->
+    {Policies, OperatorPolicies} = {by_vhost(rabbit_policy:list()), by_vhost(rabbit_policy:list_op())},
+    maps:from_list([{VHost, {maps:get(VHost, Policies, []), maps:get(VHost, OperatorPolicies, [])}}
+                    || VHost <- rabbit_vhost:list_names()]).
+
+by_vhost(Policies) ->
+    lists:foldl(fun(Policy, ByVHost) ->
         maps:update_with(proplists:get_value(vhost, Policy), fun(Others) -> [Policy | Others] end, [Policy], ByVHost)
-    end,
-    lists:foldl(Add, maps:from_list([{VHost, []} || VHost <- rabbit_vhost:list_names()]), rabbit_policy:list_op()).
+    end, #{}, Policies).
 
 %% Brings one vhost up to date. After a failure, the next `renew` tries again.
-check(Prefix, VHost) ->
+check(Prefix, VHost, Before, Now) ->
+    try
+        postpone_expiry(VHost, Before, Now),
+        correct_untyped_queues(VHost)
+    catch Class:Reason ->
+        rabbit_vhost:exists(VHost) andalso logger:warning(
+            "rmqcluster: queues in vhost '~ts' may still ignore a policy: ~0tP", [VHost, {Class, Reason}, 20])
+    end,
+    element(1, string:to_integer(rabbit_misc:version())) >= 4 andalso lift_limit(Prefix, VHost).
+
+%% A classic queue's time starts when a policy gives it `expires`. A quorum queue's may have run out long before.
+postpone_expiry(VHost, {Policies, OperatorPolicies}, {NewPolicies, NewOperatorPolicies}) ->
+    Expires = fun(Policy) -> is_map_key(<<"expires">>, maps:get(definition, as_map(Policy))) end,
+    IsDue = {Policies, OperatorPolicies} =/= {NewPolicies, NewOperatorPolicies}
+        andalso lists:any(Expires, NewPolicies ++ NewOperatorPolicies),
+    [rmqcluster_expiry:postpone(Q) || IsDue, Q <- untyped_queues(VHost),
+        rmqcluster_untyped:classic_expiry(Q, NewPolicies, NewOperatorPolicies)
+            -- rmqcluster_untyped:classic_expiry(Q, Policies, OperatorPolicies) =/= []].
+
+correct_untyped_queues(VHost) ->
+    {Ours, Others} = lists:partition(fun rmqcluster_untyped:is_derived/1, rabbit_policy:list(VHost)),
+    Corrections = [{Correction, element(4, amqqueue:get_name(Q))}
+        || lists:any(fun rmqcluster_untyped:may_differ/1, Others), Q <- untyped_queues(VHost),
+           {_, _} = Correction <- [rmqcluster_untyped:correction(Q, Others)]],
+    Wanted = rmqcluster_deliveries_plan:corrections(rmqcluster_untyped:derived_prefix(), Corrections),
+    [take(policy, VHost, Step) || Step <- rmqcluster_deliveries_plan:steps(lists:map(fun as_map/1, Ours), Wanted)].
+
+untyped_queues(VHost) ->
+    _ = (catch rmqcluster_metadata:catch_up(answer_ms())),  % A queue may just have been marked through another member.
+    lists:filter(fun rmqcluster_untyped:is_marked/1, rmqcluster_queue_records:up(VHost)).
+
+lift_limit(Prefix, VHost) ->
     try
         IsOurs = fun(Policy) -> is_ours(Prefix, proplists:get_value(name, Policy)) end,
         {Ours, Others} = lists:partition(IsOurs, rabbit_policy:list_op(VHost)),
@@ -56,9 +96,10 @@ check(Prefix, VHost) ->
                                                         amqqueue:get_type(Q) =:= rabbit_quorum_queue] end,
         {Wanted, Spared} = rmqcluster_deliveries_plan:wanted(Prefix, [as_map(Policy) || Policy <- Sources], Queues),
         case rmqcluster_deliveries_plan:steps([as_map(Policy) || Policy <- Ours], Wanted) of
-            [] -> [take(VHost, {set, Policy}) || Policy <- lists:sublist(Wanted, 1), has_missed_a_policy(VHost)];
+            [] -> [take(operator_policy, VHost, {set, Policy})
+                   || Policy <- lists:sublist(Wanted, 1), has_missed_a_policy(VHost)];
             Steps ->
-                _ = [take(VHost, Step) || Step <- Steps],
+                _ = [take(operator_policy, VHost, Step) || Step <- Steps],
                 Spared =:= [] orelse logger:warning(
                     "rmqcluster: in vhost '~ts', the delivery limit of these queues is left as it is, because they "
                     "dead-letter at RabbitMQ's default, have none, or match operator policies of equal priority: ~ts",
@@ -118,7 +159,12 @@ has_missed_a_policy(VHost) ->
                             orelse IsStale(Q, amqqueue:get_operator_policy(Q), OperatorPolicies) end,
               rmqcluster_queue_records:up(VHost)).
 
-take(VHost, {set, #{name := Name, pattern := Pattern, priority := Priority, scope := Scope, definition := Keys}}) ->
-    ok = rabbit_policy:set_op(VHost, Name, Pattern, maps:to_list(Keys), Priority, Scope, <<"rmqcluster">>);
-take(VHost, {delete, #{name := Name}}) ->
+%% Takes one step of a plan. Kind is `policy` or `operator_policy`.
+take(Kind, VHost, {set, Policy}) ->
+    #{name := Name, pattern := Pattern, priority := Priority, scope := Scope, definition := Keys} = Policy,
+    Set = case Kind of policy -> fun rabbit_policy:set/7; operator_policy -> fun rabbit_policy:set_op/7 end,
+    ok = Set(VHost, Name, Pattern, maps:to_list(Keys), Priority, Scope, <<"rmqcluster">>);
+take(policy, VHost, {delete, #{name := Name}}) ->
+    ok = rabbit_policy:delete(VHost, Name, <<"rmqcluster">>);
+take(operator_policy, VHost, {delete, #{name := Name}}) ->
     ok = rabbit_policy:delete_op(VHost, Name, <<"rmqcluster">>).

@@ -1,4 +1,5 @@
-%% Decides which operator policies lift the default delivery limit in one vhost. Pure.
+%% Decides which operator policies lift the default delivery limit in one vhost, and which policies carry the
+%% corrections of its untyped queues (shared/rmqcluster_untyped.erl). Pure.
 %%
 %% Only one operator policy applies to a queue. And RabbitMQ ignores a policy for classic queues if it has a delivery
 %% limit, so the key cannot be added to the operator's own. Each of those, a *source*, therefore gets a *copy* for
@@ -7,7 +8,7 @@
 %% A policy is a map of name, pattern, priority, scope and definition. A queue is a map of its name, the sources that
 %% match it (the highest first), has_copy, its limit or `undefined`, and dead_letters.
 -module(rmqcluster_deliveries_plan).
--export([wanted/3, steps/2]).
+-export([wanted/3, corrections/2, steps/2]).
 
 %% Returns our policies, and the names of the queues that they spare. Queues() is called only if a copy is needed.
 wanted(Prefix, Sources, Queues) ->
@@ -55,6 +56,16 @@ listing(Prefix, #{name := Source} = Policy, Queues) ->
     Shares = shares(Names, []),
     [copy(<<Prefix/binary, ".", (integer_to_binary(Number))/binary>>, Policy, only(Share))
      || {Number, Share} <- lists:zip(lists:seq(1, length(Shares)), Shares)].
+
+%% Returns policies that name their queues. Corrections has {{Priority, Definition}, QueueName} for each queue. A policy
+%% is named after its content, so that a queue gets its next one before it loses the last.
+corrections(Prefix, Corrections) ->
+    [#{name => iolist_to_binary([Prefix, ".", digest({Priority, lists:sort(maps:to_list(Definition)), Share})]),
+       pattern => only(Share), priority => Priority, scope => <<"quorum_queues">>, definition => Definition}
+     || {Priority, Definition} = Correction <- proplists:get_keys(Corrections),
+        Share <- shares(lists:sort(proplists:get_all_values(Correction, Corrections)), [])].
+
+digest(Term) -> string:lowercase(binary:encode_hex(binary:part(erlang:md5(term_to_binary(Term)), 0, 5))).
 
 source_of(#{sources := [#{name := Name} | _]}) -> Name;
 source_of(#{sources := []}) -> <<>>.

@@ -4,42 +4,81 @@
 %% Unlike a consumer's own prefetch, a global one can be changed while the consumer runs. Celery raises it for each task
 %% that waits for its ETA, and would otherwise get no more tasks. So a change is passed on to the quorum queues.
 %%
-%% This runs in the channel's process, for rmqcluster_queue_types.erl. Once the channel has asked for global QoS, its
-%% process dictionary has the names of the quorum queues that it has consumed from.
+%% A channel may have both prefetches. Where RabbitMQ permits global QoS, the lower one counts, and setting the
+%% consumers' own lifts the global one. Where it does not, the later one counts, and a consumer that has started with
+%% its own keeps that.
+%%
+%% This runs in the channel's process, for rmqcluster_queue_types.erl, and keeps a record in its process dictionary.
 -module(rmqcluster_prefetch).
 -export([adapted/2]).
 
 -record('basic.qos', {prefetch_size, prefetch_count, global}).
 -record('basic.consume', {ticket, queue, consumer_tag, no_local, no_ack, exclusive, nowait, arguments}).
+-record('basic.cancel', {consumer_tag, nowait}).
+%% A prefetch of 0 is no limit. `consumers` maps the tag of each consumer of a quorum queue to the queue's name, and the
+%% channel's two prefetches when it started.
+-record(prefetches, {own = 0, global = none, consumers = #{}}).
 
 %% Returns the method that the channel is to handle in place of this one.
 adapted(#'basic.qos'{global = true, prefetch_count = Count} = Method, _) ->
-    Names = case get(rmqcluster_prefetch) of undefined -> []; Known -> Known end,
-    Queues = lists:flatmap(fun quorum_queue/1, Names),
-    put(rmqcluster_prefetch, lists:map(fun amqqueue:get_name/1, Queues)),
-    [catch change(Queue, Count) || Queue <- Queues],  % Global QoS must not reach the channel even if this fails.
-    Method#'basic.qos'{global = false};
-adapted(#'basic.consume'{queue = QueueName} = Method, VHost) ->
-    Name = rabbit_misc:r(VHost, queue, QueueName),
-    Names = get(rmqcluster_prefetch),
-    is_list(Names) andalso quorum_queue(Name) =/= [] andalso put(rmqcluster_prefetch, lists:usort([Name | Names])),
+    Known = known(),
+    Own = case permits_global_qos() of true -> Known#prefetches.own; false -> 0 end,
+    put(rmqcluster_prefetch, passed_on(Count, Known#prefetches{own = Own, global = Count})),
+    Method#'basic.qos'{global = false, prefetch_count = lower(Own, Count)};
+adapted(#'basic.qos'{prefetch_count = Count} = Method, _) ->
+    Known = known(),
+    Changed = Known#prefetches{own = Count, global = none},
+    IsLifted = Known#prefetches.global =/= none andalso permits_global_qos(),
+    put(rmqcluster_prefetch, case IsLifted of true -> passed_on(0, Changed); false -> Changed end),
     Method;
-adapted(Method, _) ->
+adapted(#'basic.consume'{queue = QueueName, consumer_tag = Given} = Method, VHost) ->
+    Name = rabbit_misc:r(VHost, queue, QueueName),
+    case quorum_queue(Name) of
+        [] -> Method;
+        [_] ->
+            Tag = case Given of <<>> -> rabbit_guid:binary(rabbit_guid:gen_secure(), "amq.ctag"); _ -> Given end,
+            #prefetches{own = Own, global = Global, consumers = Consumers} = Known = known(),
+            put(rmqcluster_prefetch, Known#prefetches{consumers = Consumers#{Tag => {Name, Own, Global}}}),
+            Method#'basic.consume'{consumer_tag = Tag}
+    end;
+adapted(#'basic.cancel'{consumer_tag = Tag} = Method, _) ->
+    #prefetches{consumers = Consumers} = Known = known(),
+    put(rmqcluster_prefetch, Known#prefetches{consumers = maps:remove(Tag, Consumers)}),
     Method.
+
+known() -> case get(rmqcluster_prefetch) of undefined -> #prefetches{}; Known -> Known end.
+
+%% A deprecated feature has a flag, which is on once it is denied. Asking whether it is permitted would log its use.
+permits_global_qos() -> not rabbit_feature_flags:is_enabled(global_qos).
+
+lower(0, Count) -> Count;
+lower(Count, 0) -> Count;
+lower(One, Other) -> min(One, Other).
+
+%% Passes a global prefetch on to the running consumers, and forgets those whose queues are gone.
+passed_on(Count, #prefetches{consumers = Consumers} = Known) ->
+    Running = maps:filter(fun(_, {Name, _, _}) -> quorum_queue(Name) =/= [] end, Consumers),
+    ReachesAll = permits_global_qos(),
+    Wanted = [{Name, Tag, lower(Own, Count)} || {Tag, {Name, Own, Global}} <- maps:to_list(Running),
+                                                ReachesAll orelse Global =/= none],
+    %% Global QoS must not reach the channel even if this fails.
+    [catch change(Queue, maps:from_list([{Tag, Prefetch} || {Of, Tag, Prefetch} <- Wanted, Of =:= Name]))
+        || Name <- lists:usort([Of || {Of, _, _} <- Wanted]), Queue <- quorum_queue(Name)],
+    Known#prefetches{consumers = Running}.
 
 %% Returns the quorum queue of this name, as a list of one or none.
 quorum_queue(Name) ->
     [Queue || {ok, Queue} <- [rabbit_amqqueue:lookup(Name)], amqqueue:get_type(Queue) =:= rabbit_quorum_queue].
 
-%% Gives this channel's consumers of the queue a new prefetch. A queue takes a second subscription with the same tag as
+%% Gives this channel's consumers of the queue new prefetches. A queue takes a second subscription with the same tag as
 %% a change of the first, whose unacknowledged messages stay with it. One that waits to become the single active
 %% consumer would be listed twice, so only those with the status `up` are changed.
-change(Queue, Count) ->
+change(Queue, CountsByTag) ->
     Client = rabbit_fifo_client:init([amqqueue:get_pid(Queue)]),
     [rabbit_fifo_client:checkout(Tag, {simple_prefetch, Count},
         #{ack => true, prefetch => Count, args => Arguments, username => User, priority => priority(Arguments)}, Client)
-        || {Channel, Tag, true, Before, _, up, Arguments, User} <- rabbit_amqqueue:consumers(Queue),
-           Channel =:= self(), Before =/= Count].
+        || {Channel, Tag, true, Before, _, up, Arguments, User} <- rabbit_amqqueue:consumers(Queue), Channel =:= self(),
+           {ok, Count} <- [maps:find(Tag, CountsByTag)], Before =/= Count].
 
 priority(Arguments) ->
     case rabbit_misc:table_lookup(Arguments, <<"x-priority">>) of {_, Priority} -> Priority; undefined -> 0 end.

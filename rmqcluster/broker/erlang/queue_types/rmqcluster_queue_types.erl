@@ -2,8 +2,9 @@
 %% interceptor, which a boot step registers before the broker accepts clients.
 %%
 %% A declaration that names no type gets the type of the existing queue, if there is one. A new queue becomes classic if
-%% a quorum queue would be refused, would behave differently, or would not fit into memory. rmqcluster_prefetch.erl
-%% handles global QoS. If anything here fails, RabbitMQ gets the client's method unchanged.
+%% a quorum queue would be refused, would behave differently, or would not fit into memory. The other modules of this
+%% directory make up for what else a quorum queue does differently. If anything here fails, RabbitMQ gets the client's
+%% method unchanged.
 -module(rmqcluster_queue_types).
 -behaviour(rabbit_channel_interceptor).
 -export([install/0, has_room/0]).
@@ -37,20 +38,30 @@ applies_to() -> [].
 
 init(Channel) -> catch rabbit_channel:get_vhost(Channel).
 
-intercept(Method, Content, VHost) when element(1, Method) =:= 'queue.declare'; element(1, Method) =:= 'basic.qos';
-        element(1, Method) =:= 'basic.consume' ->
-    try defaults_to_quorum(VHost) of
-        true -> {adapted(Method, VHost), Content};
-        false -> {Method, Content}
-    catch _:_ -> {Method, Content}  % The vhost is being deleted.
-    end;
-intercept(Method, Content, _) ->
-    {Method, Content}.
+intercept(Method, Content, VHost) ->
+    case element(1, Method) of
+        'basic.publish' -> rmqcluster_transactions:published(), {Method, Content};
+        'tx.commit' -> rmqcluster_transactions:committed(), {Method, Content};
+        Name when Name =:= 'queue.declare'; Name =:= 'basic.qos'; Name =:= 'basic.consume'; Name =:= 'basic.cancel';
+                  Name =:= 'tx.select' -> {checked(Method, VHost), Content};
+        _ -> {Method, Content}
+    end.
+
+%% Returns the method that the channel is to handle, or closes the channel.
+checked(Method, VHost) ->
+    %% Asking for the default fails while the vhost is being deleted.
+    case (catch defaults_to_quorum(VHost)) =:= true andalso adapted(Method, VHost) of
+        false -> Method;
+        {refused, Error} -> rabbit_misc:protocol_error(Error);
+        Adapted -> Adapted
+    end.
 
 adapted(Method, VHost) ->
     try
-        case Method of
-            #'queue.declare'{} -> typed(Method, VHost);
+        case element(1, Method) of
+            'queue.declare' -> declared(Method, VHost);
+            'basic.consume' -> rmqcluster_exclusive:admitted(rmqcluster_prefetch:adapted(Method, VHost), VHost);
+            'tx.select' -> rmqcluster_transactions:selected(), Method;
             _ -> rmqcluster_prefetch:adapted(Method, VHost)
         end
     catch _:Reason ->
@@ -64,39 +75,40 @@ defaults_to_quorum(VHost) ->
 
 %% Adds a type to a declaration, unless it names one or is to get the default. RabbitMQ itself makes a transient,
 %% exclusive or auto-delete queue classic.
-typed(#'queue.declare'{passive = false, durable = true, exclusive = false, auto_delete = false} = Method, VHost) ->
-    #'queue.declare'{queue = Name, arguments = Arguments} = Method,
-    case lists:keymember(<<"x-queue-type">>, 1, Arguments) of
-        true -> Method;
-        false ->
-            Resource = rabbit_misc:r(VHost, queue, binary:replace(Name, [<<"\n">>, <<"\r">>], <<>>, [global])),
-            Method#'queue.declare'{arguments = lists:keysort(1, additions(Resource, Arguments) ++ Arguments)}
+declared(#'queue.declare'{passive = true} = Method, VHost) ->
+    postpone_expiry(rmqcluster_creation:started(resource(Method, VHost))),
+    Method;
+declared(#'queue.declare'{durable = true, exclusive = false, auto_delete = false} = Method, VHost) ->
+    {Resource, Arguments} = {resource(Method, VHost), Method#'queue.declare'.arguments},
+    case rabbit_misc:table_lookup(Arguments, <<"x-queue-type">>) of
+        undefined -> Method#'queue.declare'{arguments = lists:keysort(1, additions(Resource, Arguments) ++ Arguments)};
+        {_, <<"quorum">>} -> rmqcluster_creation:existing(Resource), Method;
+        _ -> Method
     end;
-typed(Method, _) ->
+declared(Method, _) ->
     Method.
+
+resource(#'queue.declare'{queue = Name}, VHost) ->
+    rabbit_misc:r(VHost, queue, binary:replace(Name, [<<"\n">>, <<"\r">>], <<>>, [global])).
 
 %% Returns the arguments to add to the declaration of a durable queue.
 additions({resource, _, _, <<>>}, _) ->
     type(<<"classic">>);  % The server cannot name a quorum queue.
 additions(Resource, Arguments) ->
-    case existing_type(Resource) of
-        none -> of_new_queue(Resource, Arguments);
+    Queue = rmqcluster_creation:existing(Resource),
+    case Queue =/= none andalso amqqueue:get_type(Queue) of
+        false -> of_new_queue(Resource, Arguments);
         rabbit_classic_queue -> type(<<"classic">>);
         rabbit_stream_queue -> type(<<"stream">>);
-        _ -> []
+        _ -> postpone_expiry(Queue), []
     end.
 
 type(Type) -> [{<<"x-queue-type">>, longstr, Type}].
 
-%% Returns the type of the queue with this name, or `none`. This member's copy of the metadata may lack a queue that has
-%% just been declared through another member, so it catches up before it answers `none`.
-existing_type(Resource) ->
-    case local_type(Resource) of
-        none ->
-            _ = (catch rmqcluster_metadata:catch_up(answer_ms())),
-            local_type(Resource);
-        Type -> Type
-    end.
+%% It waits until the declaration has counted the consumers, because postponing may add one for a moment.
+postpone_expiry(Queue) ->
+    Queue =/= none andalso amqqueue:get_type(Queue) =:= rabbit_quorum_queue andalso rmqcluster_expiry:expires(Queue)
+        andalso rmqcluster_channel:afterwards(fun() -> rmqcluster_expiry:postpone(Queue) end).
 
 local_type(Resource) ->
     case rabbit_amqqueue:lookup(Resource) of
@@ -122,17 +134,22 @@ of_either_type(Resource, Arguments) ->
     Answers = erpc:multicall(rabbit_nodes:list_reachable(), rmqcluster_queue_types, has_room, [], answer_ms()),
     %% A member without this module, such as one that is being adopted, would answer the next declaration with 406.
     IsLacking = [Answer || {error, {exception, undef, _}} = Answer <- Answers] =/= [],
-    NeedsClassic = lists:any(fun works_differently/1, Arguments) orelse has_namesake(Resource),
+    NeedsClassic = lists:any(fun works_differently/1, Arguments) orelse has_namesake(Resource)
+        orelse has_classic_policy(Resource, Arguments),
     IsFull = lists:member({ok, false}, Answers),
     if
         IsLacking -> [];
         NeedsClassic -> type(<<"classic">>);
         IsFull -> [{<<"x-rmqcluster-no-room">>, bool, true} | type(<<"classic">>)];  % `status` looks for this.
-        true -> []
+        true -> rmqcluster_channel:afterwards(fun() -> rmqcluster_untyped:mark(Resource) end), []
     end.
 
-%% Tells whether a quorum queue would accept this argument, and then lose messages that a classic one keeps.
-works_differently({<<"x-expires">>, _, _}) -> true;  % Declaring it again would not postpone its deletion.
+has_classic_policy({resource, VHost, _, _} = Resource, Arguments) ->
+    Queue = rmqcluster_untyped:record(Resource, Arguments, rabbit_quorum_queue),
+    rmqcluster_untyped:needs_classic(Queue, rabbit_policy:list(VHost), rabbit_policy:list_op(VHost)).
+
+%% Tells whether a quorum queue would accept this argument, and yet is the wrong type for it.
+works_differently({<<"x-expires">>, _, _}) -> true;  % Such queues come and go too quickly.
 works_differently({<<"x-overflow">>, _, <<"reject-publish-dlx">>}) -> true;  % It would drop its oldest messages.
 works_differently(_) -> false.
 

@@ -1,0 +1,56 @@
+%% Keeps a client from using a quorum queue that another is still creating. RabbitMQ stores the queue's record before it
+%% starts the replicas. Meanwhile it confirms further declarations, and drops what their clients publish.
+-module(rmqcluster_creation).
+-export([existing/1, started/1, after_creator/1]).
+
+answer_ms() -> 1000.
+patience_ms() -> 10000.
+poll_ms() -> 10.
+
+%% Returns the queue with this name, once it can be used. After `none`, it is this channel's turn to create it.
+existing(Resource) ->
+    case started(Resource) of
+        none -> take_turn(Resource, fun() -> lookup(Resource) =:= none end), started(Resource);
+        Queue -> Queue
+    end.
+
+%% Returns the queue with this name or `none`, once the channel that creates it has finished its declaration.
+after_creator(Resource) ->
+    take_turn(Resource, fun() -> true end),
+    lookup(Resource).
+
+%% This member's copy of the metadata may lack what has just been declared through another member, so it catches up.
+take_turn(Resource, IsNeeded) ->
+    Arbiter = lists:min([node() | [Node || Node <- rmqcluster_metadata:members(), lists:member(Node, nodes())]]),
+    rmqcluster_turns:take({creation, Resource}, Arbiter, alone, IsNeeded),
+    catch rmqcluster_metadata:catch_up(answer_ms()).
+
+%% Returns the queue with this name once it can be used, or `none` if this member knows of none.
+started(Resource) -> started(Resource, erlang:monotonic_time(millisecond) + patience_ms()).
+
+started(Resource, Until) ->
+    Queue = lookup(Resource),
+    case Queue =/= none andalso is_starting(Queue) andalso erlang:monotonic_time(millisecond) < Until of
+        true -> timer:sleep(poll_ms()), started(Resource, Until);
+        false -> Queue
+    end.
+
+lookup(Resource) ->
+    case rabbit_amqqueue:lookup(Resource) of
+        {ok, Queue} -> Queue;
+        {error, not_found} -> none
+    end.
+
+%% A log gets its first entry with the first election. So an older queue that lacks a majority holds up nobody.
+is_starting(Queue) ->
+    amqqueue:get_type(Queue) =:= rabbit_quorum_queue andalso begin
+        {RaName, Leader} = amqqueue:get_pid(Queue),
+        rmqcluster_ra:counter(RaName, last_index, 0) =:= 0 andalso has_empty_log({RaName, Leader})
+    end.
+
+has_empty_log({_, Node} = Server) ->
+    try lists:member(Node, [node() | nodes()]) andalso erpc:call(Node, ra, key_metrics, [Server], answer_ms()) of
+        #{} = Metrics -> maps:get(last_index, Metrics, 0) =:= 0;
+        false -> false
+    catch _:_ -> false
+    end.

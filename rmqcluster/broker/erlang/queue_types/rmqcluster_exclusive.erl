@@ -1,0 +1,50 @@
+%% Keeps other consumers away from an exclusive one, which a quorum queue would not. It does so only for an untyped
+%% queue (shared/rmqcluster_untyped.erl). The queue does not store that a consumer is exclusive, so an argument says it.
+-module(rmqcluster_exclusive).
+-export([admitted/2]).
+
+-record('basic.consume', {ticket, queue, consumer_tag, no_local, no_ack, exclusive, nowait, arguments}).
+
+argument() -> <<"x-rmqcluster-exclusive">>.
+%% A quorum queue learns of a closed channel only after its client does.
+closing_ms() -> 100.
+
+%% Returns the method that the channel is to handle in place of this one, or {refused, Error}.
+admitted(#'basic.consume'{queue = Name, exclusive = IsExclusive, arguments = Arguments} = Method, VHost) ->
+    Resource = rabbit_misc:r(VHost, queue, Name),
+    Queue = untyped(Resource, IsExclusive),
+    case Queue =/= none andalso {is_taken(Queue, IsExclusive), IsExclusive} of
+        {true, _} -> {refused, in_exclusive_use(Resource)};
+        {false, true} -> Method#'basic.consume'{arguments = lists:keysort(1, [{argument(), bool, true} | Arguments])};
+        _ -> Method
+    end.
+
+in_exclusive_use(Resource) ->
+    rabbit_misc:amqp_error(access_refused, "~ts in exclusive use", [rabbit_misc:rs(Resource)], none).
+
+%% Returns the untyped queue with this name, or `none`. A queue gets its mark a moment after it can be used.
+untyped(Resource, IsExclusive) ->
+    case [Queue || {ok, Queue} <- [rabbit_amqqueue:lookup(Resource)],
+                   amqqueue:get_type(Queue) =:= rabbit_quorum_queue] of
+        [] -> none;
+        [Found] ->
+            MayBeNew = IsExclusive andalso not rmqcluster_untyped:is_marked(Found),
+            Current = case MayBeNew of true -> rmqcluster_creation:after_creator(Resource); false -> Found end,
+            case Current =/= none andalso rmqcluster_untyped:is_marked(Current) of true -> Current; false -> none end
+    end.
+
+is_taken(Queue, IsExclusive) ->
+    {_, Leader} = amqqueue:get_pid(Queue),
+    Mode = case IsExclusive of true -> alone; false -> shared end,
+    rmqcluster_turns:take({consumption, amqqueue:get_name(Queue)}, Leader, Mode, fun() -> true end),
+    %% A client that holds a message from `basic.get` is listed too, but has no mode of acknowledgement.
+    Rivals = [Channel || {Channel, _, Acknowledges, _, _, Status, Arguments, _} <- rabbit_amqqueue:consumers(Queue),
+                         is_boolean(Acknowledges), Status =/= suspected_down,
+                         IsExclusive orelse lists:keymember(argument(), 1, Arguments)],
+    lists:any(fun stays_open/1, Rivals).
+
+stays_open(Channel) ->
+    Monitor = monitor(process, Channel),
+    receive {'DOWN', Monitor, _, _, _} -> false
+    after closing_ms() -> demonitor(Monitor, [flush])
+    end.

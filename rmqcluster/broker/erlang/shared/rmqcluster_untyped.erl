@@ -1,0 +1,131 @@
+%% Knows the *untyped* queues, and what policies mean for them. Those are the quorum queues that a client has created
+%% without naming a type, so that they would be classic on RabbitMQ alone. Each has a mark among its record's options.
+%%
+%% RabbitMQ ignores a whole policy for a quorum queue if it has a key such as `queue-mode`, or is only for classic
+%% queues. An untyped queue is to get that policy's settings all the same, unless the operator has given it a policy
+%% that only quorum queues can have. In the functions, Policies are those of the queue's vhost.
+-module(rmqcluster_untyped).
+-export([mark/1, is_marked/1, names/0, record/3, is_derived/1, derived_prefix/0]).
+-export([may_differ/1, needs_classic/3, correction/2, classic_expiry/3]).
+
+%% How the names of the policies begin that carry the corrections, as in broker/definitions/deliveries.py.
+derived_prefix() -> <<"rmqcluster-untyped">>.
+
+is_derived(Policy) -> is_named(derived_prefix(), Policy).
+
+is_named(Prefix, Policy) -> string:prefix(proplists:get_value(name, Policy), Prefix) =/= nomatch.
+
+%% Marks the queue with this name, if it is a quorum queue. The process that derives policies may have passed the queue
+%% over just before, so it is told to look again if there is anything to correct.
+mark({resource, VHost, _, _} = Resource) ->
+    Mark = fun(Queue) -> amqqueue:set_options(Queue, (amqqueue:get_options(Queue))#{'rmqcluster_untyped' => true}) end,
+    [erlang:send({'rmqcluster_deliveries', Node}, renew, [nosuspend, noconnect])
+        || {ok, Queue} <- [rabbit_amqqueue:lookup(Resource)], amqqueue:get_type(Queue) =:= rabbit_quorum_queue,
+           rabbit_amqqueue:update(Resource, Mark) =/= not_found, correction(Queue, rabbit_policy:list(VHost)) =/= none,
+           Node <- [node() | nodes()]],
+    ok.
+
+is_marked(Queue) -> is_map_key('rmqcluster_untyped', amqqueue:get_options(Queue)).
+
+%% Returns [VHost, Name] for each untyped queue.
+names() -> [rmqcluster_queue_records:names(Queue) || Queue <- rmqcluster_queue_records:all(), is_marked(Queue)].
+
+%% Returns the record that a durable queue with this name, these arguments and this type would have.
+record({resource, VHost, _, _} = Resource, Arguments, Type) ->
+    amqqueue:new(Resource, none, true, false, none, Arguments, VHost, #{}, Type).
+
+%% Tells whether this policy can make any queue need a correction.
+may_differ(Policy) ->
+    Definition = definition(Policy),
+    proplists:get_value('apply-to', Policy) =:= <<"classic_queues">>
+        orelse maps:with(unsupported(rabbit_quorum_queue), Definition) =/= #{}
+        orelse maps:get(<<"overflow">>, Definition, <<"reject-publish">>) =/= <<"reject-publish">>.
+
+%% Tells whether a new queue would get other settings as a quorum queue than as a classic one.
+needs_classic(Queue, Policies, OperatorPolicies) ->
+    {Classic, Quorum} = winners(Queue, Policies),
+    IsChosen = is_for_quorum_only(Queue, Quorum) andalso not is_ours(Quorum),
+    not IsChosen andalso
+        (correction(Queue, Policies) =/= none orelse overflows_differently(Queue, {Classic, Quorum}, OperatorPolicies)).
+
+%% In a classic queue the argument wins, and in a quorum queue the policy. The latter has no `reject-publish-dlx`.
+overflows_differently(Queue, {Classic, Quorum}, OperatorPolicies) ->
+    {ImposedOnClassic, ImposedOnQuorum} = winners(Queue, OperatorPolicies),
+    Of = fun(Policy) -> maps:get(<<"overflow">>, definition(Policy), undefined) end,
+    Argument = argument(<<"overflow">>, Queue),
+    AsClassic = first([Argument, Of(ImposedOnClassic), Of(Classic)]),
+    AsQuorum = first([Of(ImposedOnQuorum), Of(Quorum), Argument]),
+    AsClassic =:= <<"reject-publish-dlx">> orelse (Argument =/= undefined andalso AsQuorum =/= Argument).
+
+first(Values) -> hd([Value || Value <- Values, Value =/= undefined] ++ [undefined]).
+
+%% Returns {Priority, Definition} of the policy that gives this quorum queue a classic one's settings, or `none` if it
+%% has them anyway. What its present policy sets only for quorum queues is kept.
+correction(Queue, Policies) ->
+    {Classic, Quorum} = winners(Queue, Policies),
+    Wanted = with_overflow(Queue, effect(Classic)),
+    case Wanted =:= effect(Quorum) orelse prevails(Queue, Quorum, Classic) of
+        true -> none;
+        false ->
+            Kept = maps:without(maps:keys(effect(Quorum)), definition(Quorum)),
+            {case Quorum of none -> 0; _ -> priority(Quorum) + 1 end, not_empty(maps:merge(Kept, Wanted))}
+    end.
+
+%% RabbitMQ refuses a policy without keys.
+not_empty(Definition) when map_size(Definition) =:= 0 -> #{<<"delivery-limit">> => 1000000000};
+not_empty(Definition) -> Definition.
+
+%% Tells whether the quorum queue's policy stands. One of ours, such as a conversion's copy, yields to a higher one.
+prevails(Queue, Quorum, Classic) ->
+    IsOutranked = fun() -> Classic =/= none andalso priority(Classic) > priority(Quorum) end,
+    is_for_quorum_only(Queue, Quorum)
+        andalso not (is_ours(Quorum) andalso (effect(Quorum) =:= #{} orelse IsOutranked())).
+
+is_for_quorum_only(Queue, Policy) -> Policy =/= none andalso winner(Queue, rabbit_classic_queue, [Policy]) =:= none.
+
+is_ours(Policy) -> is_named(<<"rmqcluster">>, Policy).
+
+%% Keeps a full queue from dropping its oldest messages where a classic one would refuse the newest. With
+%% `reject-publish-dlx` and a dead-letter exchange it may dead-letter the oldest: what it refused would go nowhere.
+with_overflow(Queue, #{<<"overflow">> := Overflow} = Effect) when Overflow =/= <<"reject-publish">> ->
+    DeadLetters = is_map_key(<<"dead-letter-exchange">>, Effect)
+        orelse argument(<<"dead-letter-exchange">>, Queue) =/= undefined,
+    case {argument(<<"overflow">>, Queue), Overflow, DeadLetters} of
+        {<<"reject-publish">>, _, _} -> maps:remove(<<"overflow">>, Effect);
+        {undefined, <<"reject-publish-dlx">>, false} -> Effect#{<<"overflow">> := <<"reject-publish">>};
+        _ -> Effect
+    end;
+with_overflow(_, Effect) ->
+    Effect.
+
+%% Returns the values of `expires` that the policies would give this queue if it were classic.
+classic_expiry(Queue, Policies, OperatorPolicies) ->
+    [Expires || Some <- [Policies, OperatorPolicies],
+                #{<<"expires">> := Expires} <- [definition(winner(Queue, rabbit_classic_queue, Some))]].
+
+%% Returns the policies, or `none`, that the queue gets as a classic queue and as a quorum queue, without a correction.
+winners(Queue, Policies) ->
+    Given = [Policy || Policy <- Policies, not is_derived(Policy)],
+    {winner(Queue, rabbit_classic_queue, Given), winner(Queue, rabbit_quorum_queue, Given)}.
+
+winner(Queue, Type, Policies) ->
+    hd(rabbit_policy:match_all(record(amqqueue:get_name(Queue), [], Type), Policies) ++ [none]).
+
+%% Returns the part of a policy's definition that means the same for both types, and that a client can notice.
+effect(Policy) ->
+    OfOneType = [<<"queue-version">>, <<"queue-leader-locator">>, <<"consumer-disconnected-timeout">>],
+    Unsupported = unsupported(rabbit_classic_queue) ++ unsupported(rabbit_quorum_queue),
+    maps:without(OfOneType ++ Unsupported, definition(Policy)).
+
+unsupported(Type) -> maps:get(unsupported_policies, Type:capabilities()).
+
+definition(none) -> #{};
+definition(Policy) -> rabbit_data_coercion:to_map(proplists:get_value(definition, Policy)).
+
+priority(Policy) -> proplists:get_value(priority, Policy).
+
+argument(Key, Queue) ->
+    case rabbit_misc:table_lookup(amqqueue:get_arguments(Queue), <<"x-", Key/binary>>) of
+        {_Type, Value} -> Value;
+        undefined -> undefined
+    end.

@@ -1,0 +1,360 @@
+"""A queue whose declaration names no type does for its clients what a classic queue does, even as a quorum queue."""
+
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pika
+import pytest
+from pika.exceptions import ChannelClosedByBroker, NackError
+
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.broker.http import ManagementClient, api_path
+from tests.support.clusters.cluster import await_ready, drain, get_message
+from tests.support.common import PATIENCE_SECONDS, wait_until
+
+VHOST = "untyped"
+QUORUM = {"x-queue-type": "quorum"}
+LIMITED = {"x-max-length": 10, "x-overflow": "reject-publish"}
+DEAD_LETTERS = {"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}
+# Keeps all members from starting replicas, until half a second after the queue `new` has its record.
+SLOW_CREATION = f"""
+    #{{names := #{{server_sup := Name}}}} = ra_system:fetch(quorum_queues),
+    Supervisors = [{{Name, Node}} || Node <- rabbit_nodes:list_running()],
+    lists:foreach(fun sys:suspend/1, Supervisors),
+    Exists = fun(_) -> timer:sleep(10), rabbit_amqqueue:exists(rabbit_misc:r(<<"{VHOST}">>, queue, <<"new">>)) end,
+    spawn(fun() -> lists:any(Exists, lists:seq(1, 6000)), timer:sleep(500),
+        lists:foreach(fun sys:resume/1, Supervisors) end).
+"""
+# The time from which the expiry of the queue `old` counts. It is the largest number in the queue's state.
+LAST_USE = f"""
+    {{ok, Queue}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{VHOST}">>, queue, <<"old">>)),
+    {{ok, {{_, Fields}}, _}} = ra:local_query(amqqueue:get_pid(Queue), {{erlang, tuple_to_list, []}}),
+    lists:max(lists:filter(fun is_integer/1, Fields)).
+"""
+
+
+class Site:
+    """A vhost whose default is quorum, and an application's connections to it."""
+
+    def __init__(self, cluster, connections):
+        self.cluster, self._connections = cluster, connections
+        port = cluster.demo.node(1).management_port
+        self.api = ManagementClient(f"127.0.0.1:{port}", "admin", Secret(cluster.secret("admin")))
+
+    @contextmanager
+    def connection(self, turn=0):
+        """Connect to the members in turn."""
+        member = self.cluster.demo.nodes[turn % len(self.cluster.numbers)]
+        login = pika.PlainCredentials("app1", self.cluster.secret("application"))
+        address = pika.ConnectionParameters("127.0.0.1", member.amqp_port, VHOST, login, heartbeat=0)
+        with pika.BlockingConnection(address) as connection:
+            yield connection
+
+    def channel(self, turn=0, confirms=True):
+        channel = self._connections.enter_context(self.connection(turn)).channel()
+        if confirms:
+            channel.confirm_delivery()
+        return channel
+
+    def set_policy(self, name, pattern, definition, scope="queues", priority=0, kind="policies"):
+        row = {"pattern": pattern, "apply-to": scope, "priority": priority, "definition": definition}
+        self.api.send("PUT", api_path(kind, VHOST, name), row)
+
+    def policies(self):
+        return {row["name"]: row for row in self.api.get(api_path("policies", VHOST))}
+
+    def queues(self):
+        return {row["name"]: row for row in self.api.get(api_path("queues", VHOST) + "?disable_stats=true")}
+
+    def types(self):
+        return {name: row["type"] for name, row in self.queues().items()}
+
+    def await_settings(self, wanted):
+        """Wait until the policies give these queues these settings, apart from a delivery limit."""
+
+        def settings():
+            queues = self.queues()
+            found = {name: dict(queues[name].get("effective_policy_definition") or {}) for name in wanted}
+            for definition in found.values():
+                definition.pop("delivery-limit", None)
+            return found
+
+        wait_until(lambda: settings() == wanted, PATIENCE_SECONDS, f"the settings are {wanted}")
+
+
+@pytest.fixture
+def site(formed):
+    formed.heal()
+    with ExitStack() as connections:
+        made = Site(formed, connections)
+        made.api.send("PUT", api_path("vhosts", VHOST), {"default_queue_type": "quorum"})
+        rights = dict.fromkeys(("configure", "write", "read"), ".*")
+        made.api.send("PUT", api_path("permissions", VHOST, "app1"), rights)
+        yield made
+    made.api.send("DELETE", api_path("vhosts", VHOST))
+
+
+def test_clients_that_declare_a_new_queue_at_once_lose_no_message(site):
+    connections = [site.channel(turn).connection for turn in range(6)]
+    together = threading.Barrier(len(connections), timeout=PATIENCE_SECONDS)
+    observer = site.channel()
+
+    def declare_and_publish(connection, delay):
+        with connection.channel() as channel:
+            channel.confirm_delivery()
+            together.wait()
+            time.sleep(delay)
+            channel.queue_declare("new", durable=True)
+            channel.basic_publish("", "new", b"kept")
+
+    with ThreadPoolExecutor(len(connections)) as pool:
+        for step in (0, 0.05):  # The later clients find the queue's record, and what its namesake has left behind.
+            site.cluster.ctl(1, "eval", SLOW_CREATION)
+            list(pool.map(declare_and_publish, connections, [turn * step for turn in range(len(connections))]))
+            assert site.types() == {"new": "quorum"}
+            assert observer.queue_delete("new").method.message_count == len(connections)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_commit_fails_if_a_full_queue_has_refused_one_of_its_messages(site, size):
+    channel, observer = site.channel(1, confirms=False), site.channel()
+    channel.queue_declare("limited", durable=True, arguments=LIMITED)
+    channel.tx_select()
+    committed = []
+
+    def commit_many():
+        for number in range(200):
+            bodies = [b"%d.%d" % (number, part) for part in range(size)]
+            for body in bodies:
+                channel.basic_publish("", "limited", body)
+            channel.tx_commit()
+            committed.extend(bodies)
+
+    with pytest.raises(ChannelClosedByBroker, match=r"406.*partial tx completion"):
+        commit_many()
+    assert len(committed) >= 9
+    assert drain(observer, "limited")[: len(committed)] == committed
+    assert site.types() == {"limited": "quorum"}
+
+    for _ in range(11):
+        observer.basic_publish("", "limited", b"fills")
+    newcomer = site.channel(confirms=False)
+    newcomer.tx_select()
+    newcomer.basic_publish("", "limited", b"refused")
+    with pytest.raises(ChannelClosedByBroker, match=r"406.*partial tx completion"):
+        newcomer.tx_commit()
+
+
+def test_transactions_of_which_nothing_is_refused_are_committed(site):
+    channel = site.channel(confirms=False)
+    channel.queue_declare("quorum", durable=True)
+    channel.queue_declare("classic", durable=True, arguments={"x-queue-type": "classic"})
+    channel.tx_select()
+    channel.tx_commit()
+    for queues in (["quorum"], ["nowhere"], ["classic"], ["classic", "nowhere", "quorum"]):
+        for body, end in ((b"undone", channel.tx_rollback), (b"kept", channel.tx_commit)):
+            for queue in queues:
+                channel.basic_publish("", queue, body)
+            end()
+        channel.tx_select()
+    channel.basic_publish("", "quorum", b"undone")
+    channel.tx_rollback()
+    channel.basic_ack(get_message(channel, "quorum")[0].delivery_tag)
+    channel.tx_commit()
+    channel.close()
+
+    observer = site.channel()
+    assert (drain(observer, "quorum"), drain(observer, "classic")) == ([b"kept"], [b"kept"] * 2)
+
+
+def test_a_new_queue_is_classic_if_only_then_its_policy_takes_effect(site):
+    limit = {"max-length": 2}
+    site.set_policy("lazy", "^lazy", DEAD_LETTERS | {"queue-mode": "lazy"})
+    site.set_policy("scoped", "^scoped|^paired", limit, "classic_queues", priority=1)
+    site.set_policy("paired", "^paired", {"max-length": 3}, "quorum_queues")
+    site.set_policy("refusing", "^refusing", DEAD_LETTERS | limit | {"overflow": "reject-publish-dlx"})
+    site.set_policy("dropping", "^dropping", limit | {"overflow": "drop-head"})
+    site.set_policy("short", "^shadowed", {"message-ttl": 1}, priority=-1)
+    site.set_policy("idle", "^idle|^shadowed", {"queue-mode": "lazy"})
+    site.set_policy("imposed", "^imposed", limit | {"overflow": "reject-publish-dlx"}, kind="operator-policies")
+    classic = {"lazy": {}, "scoped": {}, "refusing": {}, "shadowed": {}, "imposed": {}, "dropping.not": LIMITED}
+    quorum = {"dead": {}, "paired": {}, "dropping": {}, "idle": {}, "lazy.named": QUORUM}
+    channel = site.channel(1)
+    for name, arguments in (classic | quorum).items():
+        channel.queue_declare(name, durable=True, arguments=arguments)
+    assert site.types() == dict.fromkeys(classic, "classic") | dict.fromkeys(quorum, "quorum")
+
+    channel.basic_publish("", "lazy", b"rejected")
+    channel.basic_reject(get_message(channel, "lazy")[0].delivery_tag, requeue=False)
+    await_ready(channel, "dead", 1)
+    for body in (b"oldest", b"older"):
+        channel.basic_publish("", "refusing", body)
+    with pytest.raises(NackError):
+        channel.basic_publish("", "refusing", b"newest")
+    await_ready(channel, "dead", 2)
+    assert drain(channel, "dead") == [b"rejected", b"newest"]
+
+
+@pytest.mark.ci
+def test_a_later_policy_that_quorum_queues_ignore_reaches_those_that_named_no_type(site):
+    channel = site.channel(1)
+    for name, arguments in {"dead": {}, "jobs.a(b": {}, "jobs.named": QUORUM, "full": {}, "kept": LIMITED}.items():
+        channel.queue_declare(name, durable=True, arguments=arguments)
+    site.set_policy("lazy", "^jobs", DEAD_LETTERS | {"queue-mode": "lazy"})
+    site.set_policy("full", "^full", {"max-length": 2, "overflow": "reject-publish-dlx"})
+    site.set_policy("kept", "^kept", {"max-length": 2, "overflow": "drop-head"})
+    site.await_settings(
+        {
+            "jobs.a(b": DEAD_LETTERS,
+            "jobs.named": {},
+            "full": {"max-length": 2, "overflow": "reject-publish"},
+            "kept": {"max-length": 2},
+        }
+    )
+
+    def dead_letter():
+        channel.basic_publish("", "jobs.a(b", b"rejected")
+        channel.basic_reject(get_message(channel, "jobs.a(b")[0].delivery_tag, requeue=False)
+        return drain(channel, "dead")
+
+    wait_until(dead_letter, PATIENCE_SECONDS, "a rejected message is dead-lettered")
+
+    for name in ("full", "kept"):
+        site.api.send("DELETE", api_path("policies", VHOST, name))
+    site.set_policy("lazy", "^jobs", {"max-length": 5}, "classic_queues")
+    site.await_settings({"jobs.a(b": {"max-length": 5}, "jobs.named": {}, "full": {}, "kept": {}})
+    site.set_policy("own", "^jobs", {"max-length": 7}, "quorum_queues", priority=-5)
+    wait_until(lambda: site.policies().keys() == {"lazy", "own"}, PATIENCE_SECONDS, "no derived policy is left")
+
+
+@pytest.mark.ci
+def test_the_time_of_an_untyped_queue_starts_anew_when_a_policy_makes_it_expire_and_when_it_is_declared(site):
+    def last_use():
+        return int(site.cluster.ctl(1, "eval", LAST_USE))
+
+    channel = site.channel()
+    channel.queue_declare("old", durable=True)
+    created = last_use()
+    site.set_policy("expiring", "^old", {"expires": 3_600_000})
+    renewed = wait_until(lambda: (now := last_use()) > created and now, PATIENCE_SECONDS, "the policy counts as a use")
+    channel.queue_declare("old", durable=True)
+    wait_until(lambda: last_use() > renewed, PATIENCE_SECONDS, "the declaration counts as a use")
+
+
+@pytest.mark.slow
+def test_declaring_a_queue_again_postpones_the_expiry_that_a_policy_gives_it(site):
+    kept = {"plain": {}, "single": {"x-single-active-consumer": True}, "passive": {}}
+    channel = site.channel(1)
+    for name, arguments in (kept | {"idle": {}}).items():
+        channel.queue_declare(name, durable=True, arguments=arguments)
+        channel.basic_publish("", name, b"kept")
+    site.set_policy("expiring", ".*", {"expires": 10_000})
+
+    def declare_until_gone(idle):
+        def is_gone():
+            for name, arguments in kept.items():
+                declared = channel.queue_declare(name, name == "passive", durable=True, arguments=arguments).method
+                assert name == "single" or declared.consumer_count == 0
+            time.sleep(0.2)
+            return idle not in site.types()
+
+        wait_until(is_gone, PATIENCE_SECONDS, f"{idle} has expired")
+
+    declare_until_gone("idle")
+    channel.queue_declare("younger", durable=True)
+    declare_until_gone("younger")
+    for name in kept:
+        assert next(channel.consume(name, auto_ack=True, inactivity_timeout=PATIENCE_SECONDS))[2] == b"kept"
+        channel.cancel()
+    wait_until(lambda: not site.types(), PATIENCE_SECONDS, "the queues that nobody declares have expired")
+
+
+@pytest.mark.slow
+def test_a_queue_keeps_its_derived_policy_when_it_gets_other_arguments(site):
+    with site.connection() as connection:
+        connection.channel().queue_declare("jobs", durable=True)
+    site.set_policy("lazy", "^jobs", DEAD_LETTERS | {"queue-mode": "lazy"})
+    site.await_settings({"jobs": DEAD_LETTERS})
+
+    done = site.cluster.cli(1, "convert", "jobs", "--vhost", VHOST, "--set", "x-message-ttl=60000", "--yes")
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    site.set_policy("lazy", "^jobs", {"max-length": 5, "queue-mode": "lazy"})
+    site.await_settings({"jobs": {"max-length": 5}})
+
+
+@pytest.mark.parametrize(
+    "program",
+    ["own 2, global 15", "own 2, global 0", "global 15, own 2, consume, global 0", "global 3, consume, own 2"],
+)
+def test_a_consumer_with_two_prefetches_holds_what_it_holds_where_classic_is_the_default(site, program):
+    def run(queue):
+        channel = site.channel()
+        channel.queue_declare(queue, durable=True)
+        for step in (*program.split(", "), *["consume"] * ("consume" not in program)):
+            if step == "consume":
+                channel.basic_consume(queue, print)
+            else:
+                channel.basic_qos(prefetch_count=int(step.split()[1]), global_qos=step.startswith("global"))
+        for _ in range(20):
+            channel.basic_publish("", queue, b"")
+        return channel
+
+    site.api.send("PUT", api_path("vhosts", VHOST), {"default_queue_type": "classic"})
+    reference = run("classic")
+    site.api.send("PUT", api_path("vhosts", VHOST), {"default_queue_type": "quorum"})
+    channel = run("quorum")
+
+    def ready(channel, queue):
+        return channel.queue_declare(queue, passive=True).method.message_count
+
+    assert site.types() == {"classic": "classic", "quorum": "quorum"}
+    wait_until(lambda: ready(channel, "quorum") == ready(reference, "classic"), PATIENCE_SECONDS, "both hold as many")
+
+
+def consumes(channel, queue, exclusive=False):
+    """Return the tag of a new consumer, or None if the queue is in exclusive use."""
+    try:
+        return channel.basic_consume(queue, print, exclusive=exclusive)
+    except ChannelClosedByBroker as error:
+        if (error.reply_code, error.reply_text.endswith("in exclusive use")) != (403, True):
+            raise
+        return None
+
+
+def test_an_exclusive_consumer_is_the_only_one(site):
+    first = site.channel()
+    first.queue_declare("jobs", durable=True)
+    first.basic_publish("", "jobs", b"held by a client that is no consumer")
+    assert get_message(first, "jobs")
+    tag = consumes(first, "jobs", exclusive=True)
+    assert tag
+    assert not consumes(site.channel(1), "jobs", exclusive=True)
+    assert not consumes(site.channel(2), "jobs")
+
+    first.basic_cancel(tag)
+    for turn in range(3):
+        with site.connection(turn) as connection:
+            assert consumes(connection.channel(), "jobs", exclusive=True)
+    assert consumes(first, "jobs")
+    assert consumes(site.channel(1), "jobs")
+    assert not consumes(site.channel(2), "jobs", exclusive=True)
+
+    first.queue_declare("named", durable=True, arguments=QUORUM)
+    assert all(consumes(site.channel(turn), "named", exclusive=True) for turn in range(2))
+    assert site.types() == {"jobs": "quorum", "named": "quorum"}
+
+
+def test_one_of_several_simultaneous_exclusive_consumers_wins(site):
+    channels = [site.channel(turn) for turn in range(6)]
+    together = threading.Barrier(len(channels), timeout=PATIENCE_SECONDS)
+
+    def compete(channel):
+        together.wait()
+        channel.queue_declare("jobs", durable=True)
+        return consumes(channel, "jobs", exclusive=True)
+
+    with ThreadPoolExecutor(len(channels)) as pool:
+        assert sum(map(bool, pool.map(compete, channels))) == 1
