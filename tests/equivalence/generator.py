@@ -203,7 +203,7 @@ class Author:
             ("redeclarations", 3, self._declare_again),
             ("exchanges", 2, self._change_routing),
             ("late_policies", 3, self._change_policy),
-            ("crowds", 1, lambda: self._crowd(self._queue())),
+            ("crowds", 8, self._crowd_again),
             ("mistakes", 2, self._mistake),
         ]
 
@@ -219,8 +219,8 @@ class Author:
             settings["max-length"] = self._pick([1, 2, 3, 10])
         for part, choices in SETTINGS.items():
             if self._has(part, share):
-                key = self._pick(list(choices))
-                settings[key] = self._pick(choices[key])
+                keys = self._random.choices(list(choices), k=self._pick([1, 1, 2]))
+                settings |= {key: self._pick(choices[key]) for key in keys}
         return settings
 
     def _dead_letter_route(self, queue):
@@ -357,9 +357,15 @@ class Author:
         return [Call(self._pick(self._transactional), method)] if self._transactional else []
 
     def _crowd(self, queue):
-        clients, count, apart_ms = self._pick([3, 6, 6]), self._pick([1, 5, 25]), self._pick([0, 1, 3, 10])
+        clients, count, apart_ms = self._pick([6, 6, 12]), self._pick([1, 5, 25]), self._pick([0, 1, 1, 3])
         arguments = self._declarations[queue]["arguments"]
         return [Crowd(queue, self._name("m"), arguments, clients, count, self._has("confirms"), apart_ms)]
+
+    def _crowd_again(self):
+        """Only a new queue has a race, and few races are lost."""
+        queue = self._queue()
+        deletion = [Call(self._channel(), "Queue.Delete", {"queue": queue})] if self._chance(0.8) else []
+        return deletion + self._crowd(queue)
 
     def _delay(self):
         settings = {"expires": DELAY_EXPIRES_MS, "message-ttl": DELAY_TTL_MS}
@@ -440,6 +446,7 @@ class Author:
             ("Basic.Qos", {"prefetch_size": 1, "global_qos": self._chance(0.5)}),
             ("Channel.Flow", {"active": False}),
             ("Access.Request", {}),
+            ("Exchange.Declare", {"exchange": "e9", "passive": True}),
             ("Queue.Declare", {"queue": "amq.reserved", "durable": True}),
             ("Queue.Purge", {"queue": "q9"}),
             ("Queue.Delete", {"queue": "q9"}),

@@ -49,7 +49,7 @@ class Report:
     steps: int = 0
     compared_steps: int = 0
     failures: dict = field(default_factory=lambda: defaultdict(list))  # by kind
-    undecided: list = field(default_factory=list)  # RabbitMQ alone has varied, or the machine has stalled
+    undecided: dict = field(default_factory=dict)  # what was seen, where RabbitMQ alone has varied between runs
     allowed: Counter = field(default_factory=Counter)
     queue_types: Counter = field(default_factory=Counter)
 
@@ -58,7 +58,7 @@ class Report:
         lines = [
             f"{self.programs} programs, of which {len(failed)} differ",
             f"compared steps: {self.compared_steps} of {self.steps}",
-            f"undecided: {len(self.undecided)} {_cut(self.undecided)}",
+            f"undecided: {len(self.undecided)} {self.undecided}",
             f"our queues: {dict(self.queue_types)}",
             f"programs with allowed differences: {dict(self.allowed)}",
         ]
@@ -105,7 +105,7 @@ class Judge:
         report.programs += 1
         repeats = [await self._run(program) for _ in range(REPEATS)] if first and first.findings else []
         if first is None or not all(repeat and _is_alike_alone(first, repeat) for repeat in repeats):
-            report.undecided.append(name)
+            report.undecided[name] = [finding.kind for finding in first.findings] if first else "too slow"
             return
         report.steps += len(program)
         report.compared_steps += min(len(program), len(first.outlines))
@@ -117,7 +117,7 @@ class Judge:
 
     async def shrunk(self, failure):
         """Returns the failure with a smaller program, or as it is if that one does not fail again."""
-        tries = 1 if failure.is_steady else 3
+        tries = 1 if failure.is_steady else 5
 
         async def finding_in(program, quiet_seconds=QUIET_SECONDS_OF_SHRINKING, tries=tries):
             for _ in range(tries):
@@ -126,7 +126,7 @@ class Judge:
             return None
 
         program = await shrink(failure.program[: failure.finding.position + 1], finding_in)
-        finding = await finding_in(program, QUIET_SECONDS, tries=5)
+        finding = await finding_in(program, QUIET_SECONDS, tries=4 * tries)
         return replace(failure, program=program, finding=finding) if finding else failure
 
     def examples(self, count):
