@@ -33,9 +33,12 @@ class Broker:
     password: str
 
     def management(self):
-        url = f"http://{HOST}:{self.management_port}/api/"
         return httpx.AsyncClient(
-            base_url=url, auth=(self.user, self.password), timeout=PATIENCE_SECONDS, trust_env=False, verify=False
+            base_url=f"http://{HOST}:{self.management_port}/api/",
+            auth=(self.user, self.password),
+            timeout=PATIENCE_SECONDS,
+            trust_env=False,
+            limits=httpx.Limits(max_keepalive_connections=0),  # The broker may close an idle one just as it is used.
         )
 
 

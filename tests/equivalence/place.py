@@ -22,10 +22,10 @@ class Place:
         for channel in self.fences:
             await channel.call(spec.Basic.Get(queue=FENCE))
 
-    async def queues(self):
-        """Returns the type of each queue of a program, by its name."""
-        answer = await self.management.get(f"queues/{self.vhost}?disable_stats=true&columns=name,type")
-        return {row["name"]: row["type"] for row in answer.raise_for_status().json() if row["name"] != FENCE}
+    async def queues(self, column):
+        """Returns this column for each queue of a program, by its name."""
+        answer = await self.management.get(f"queues/{self.vhost}?disable_stats=true&columns=name,{column}")
+        return {row["name"]: row[column] for row in answer.raise_for_status().json() if row["name"] != FENCE}
 
 
 @asynccontextmanager

@@ -14,6 +14,8 @@ from tests.equivalence.wire import BY_CLIENT, Channel, Closed, Connection
 
 OWN_NAME = re.compile(r"[qe]\d|delay")  # the queues and exchanges of a program
 NOT_FOUND = 404
+COMMON_KEYS = {"dead-letter-exchange", "dead-letter-routing-key", "message-ttl", "expires"}
+COMMON_KEYS |= {"max-length", "max-length-bytes", "overflow"}
 OBSERVER = "z"  # the connection that counts the queues; those of a program begin at "a"
 
 
@@ -246,6 +248,14 @@ class Side:
             ready, consumers = f"error {closed.code}", 0
         self.seen.values |= {(Aspect.READY, queue): ready, (Aspect.CONSUMERS, queue): consumers}
 
+    async def settings_from_policies(self):
+        """Returns what the broker has applied to each queue, of the keys that every type of queue has."""
+        definitions = self.in_program(await self.place.queues("effective_policy_definition"))
+        return {
+            self.in_program(queue): {key: value for key, value in dict(definition).items() if key in COMMON_KEYS}
+            for queue, definition in definitions.items()
+        }
+
     def existing_queues(self):
         return [queue for queue in self.queues if isinstance(self.seen.values.get((Aspect.READY, queue)), int)]
 
@@ -277,7 +287,7 @@ class Side:
     async def clean_up(self):
         """Removes all that the run has made, and returns how many queues of each type were left."""
         await asyncio.gather(*(connection.close() for connection in self.connections.values()))
-        queues = await self.place.queues()
+        queues = await self.place.queues("type")
         for path in [*(f"queues/{self.place.vhost}/{name}" for name in queues), *self.to_delete]:
             await self.place.management.delete(path)
         return Counter(queues.values())

@@ -16,6 +16,7 @@ from tests.equivalence.side import Side
 from tests.equivalence.steps import SHORT_TTL_MS, Policy, Publish
 
 QUIET_LOOKS = 5
+POLICY_SECONDS, POLL_SECONDS = 2.0, 0.1
 END = "the end"  # The clients cancel, acknowledge what they hold, and empty the queues.
 WEIGHT = [Aspect.CLOSED, Aspect.PUBLISHED, Aspect.DELIVERED, Aspect.CANCELLED, Aspect.READY, Aspect.ANSWERS]
 WEIGHT += [Aspect.CONSUMERS, Aspect.TOLD_CONSUMERS, Aspect.TRAIT]
@@ -115,9 +116,20 @@ class Trial:
         for side in self._sides:
             side.begin_step()
         await self._on_both(act)
+        if title == Policy.__name__:
+            await self._await_policies()
         await self._settle(lambda: self._parting or self._do_agree(position))
         if not self._parting:
             self._judge(position, title)
+
+    async def _await_policies(self):
+        """Waits until a policy has reached the same queues on both. If it never does, its effects will show that."""
+        deadline = time.monotonic() + POLICY_SECONDS
+        while time.monotonic() < deadline:
+            alone, ours = await self._on_both(Side.settings_from_policies)
+            if alone == ours:
+                return
+            await asyncio.sleep(POLL_SECONDS)
 
     def _excuses(self, position):
         """Returns pairs of a difference in the current step and the name of the row that allows it, or None."""
