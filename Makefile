@@ -37,7 +37,7 @@ export RABBITMQ ?= auto
 .PHONY: help setup client demo-setup tools all up down restart clean status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster postgres-create-db \
 	postgres-drop-db demo test-quick test test-slow test-smoke test-failover test-swarm test-contract test-versions test-matrix test-page test-all \
-	lint xref bench sim chaos mutants past-faults docs
+	test-equivalence lint xref bench sim chaos mutants past-faults docs
 
 help: ## show this list
 	@printf 'usage: make TARGET\n'
@@ -153,6 +153,10 @@ test-smoke: setup ## one upgrade, switch to TLS, rotation, conversion and restor
 
 test-contract: setup ## try what we assume of RabbitMQ's internals on one broker, within two minutes (RABBITMQ=4.2, or RMQCLUSTER_RABBITMQ_DIR=)
 	@$(PYTHON) -m pytest --tb=short tests/contract
+
+test-equivalence: setup ## compare generated programs on RabbitMQ alone and on a cluster (SEEDS=1000 FROM=1 MEMBERS=1), or replay one (SEED=17, or PROGRAM=file)
+	@$(PYTHON) -m tests.equivalence --members '$(or $(MEMBERS),1)' \
+		$(if $(PROGRAM),--program '$(PROGRAM)',--seeds '$(or $(SEED),$(or $(FROM),1)-$(shell echo $$(($(or $(FROM),1) + $(SEEDS) - 1))))')
 
 test-versions: setup ## form, fail over, replace a disk, run client and tasks on each RabbitMQ (VERSIONS="3.10 3.13 4.1 4.2 newest")
 	@$(if $(filter 3.10,$(or $(VERSIONS),3.10)),RABBITMQ=3.10 scripts/setup.sh packages)

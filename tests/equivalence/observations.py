@@ -50,6 +50,7 @@ class Observation:
     deliveries: dict = field(default_factory=lambda: defaultdict(dict))  # by queue, then by the consumer's name
     # The rest is not compared.
     error_texts: list = field(default_factory=list)
+    held: Counter = field(default_factory=Counter)  # by consumer: the deliveries that it has not settled
     holders: Counter = field(default_factory=Counter)  # by queue: the gets and former consumers that hold a delivery
 
     def add(self, aspect, subject, value):
@@ -115,5 +116,7 @@ class Ledger:
 
 def lost_messages(alone, ours):
     """Counts the messages that RabbitMQ alone has delivered or refused, and of which ours has done neither."""
-    missing = (alone.taken | alone.refused) - ours.taken - ours.refused
+    # A message that was both refused and dead-lettered counts once.
+    expected = (alone.taken + alone.refused) & (alone.published | alone.taken)
+    missing = expected - ours.taken - ours.refused
     return Counter({name: count for name, count in missing.items() if ours.refused[name] < ours.published[name]})

@@ -57,9 +57,13 @@ class ClientChannel(Channel):
             self._all_confirmed = asyncio.get_running_loop().create_future()
             await self.outcome_of(self._all_confirmed)
 
+    def unsettled(self):
+        """Returns the consumer of each delivery for which the queue is still waiting."""
+        return [one.consumer for one in [*self.held, *(held for held, _ in self.uncommitted)]]
+
     def holders(self):
         """Returns the queue of each `basic.get` and each cancelled consumer whose delivery is not settled yet."""
-        consumers = [one.consumer for one in [*self.held, *(held for held, _ in self.uncommitted)]]
+        consumers = self.unsettled()
         return [one.queue for one in consumers if one.is_get] + [one.queue for one in self.ended & set(consumers)]
 
     async def cancel(self, tag, nowait=False):
@@ -228,6 +232,7 @@ class Side:
         await self.place.await_log()
         await asyncio.gather(*map(self._count, self.queues))
         await self._ping()
+        self.seen.held = Counter(consumer for channel in self.open_channels() for consumer in channel.unsettled())
         self.seen.holders = Counter(queue for channel in self.open_channels() for queue in channel.holders())
         return self.seen.outline()
 
