@@ -146,6 +146,18 @@ def test_a_quorum_queue_shows_the_argument_of_an_exclusive_consumer(broker):
             channel.connection.channel().basic_consume("guarded", print)
 
 
+def test_a_command_of_low_priority_follows_a_channel_s_messages_and_is_acknowledged(broker):
+    with broker.channel() as channel:
+        channel.queue_declare("conditional", durable=True)
+        unconfirmed = channel.connection.channel()
+        unconfirmed.basic_publish("", "conditional", b"")
+        with pytest.raises(ChannelClosedByBroker, match="not empty"):
+            unconfirmed.queue_delete("conditional", if_empty=True)
+
+        channel.queue_purge("conditional")
+        channel.queue_delete("conditional", if_empty=True, if_unused=True)
+
+
 def test_policies_can_be_matched_against_a_queue_of_either_type_that_does_not_exist(broker):
     code = """Policy = [{vhost, VHost}, {name, <<"p">>}, {pattern, <<".*">>}, {'apply-to', <<"queues">>}, {priority, 0},
                         {definition, [{<<"queue-mode">>, <<"lazy">>}, {<<"max-length">>, 5}]}],

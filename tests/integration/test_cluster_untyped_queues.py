@@ -358,3 +358,50 @@ def test_one_of_several_simultaneous_exclusive_consumers_wins(site):
 
     with ThreadPoolExecutor(len(channels)) as pool:
         assert sum(map(bool, pool.map(compete, channels))) == 1
+
+
+@pytest.mark.parametrize(("flag", "code"), [("exclusive", 405), ("auto_delete", 406)])
+def test_a_lasting_queue_cannot_be_declared_as_a_temporary_one(site, flag, code):
+    site.channel().queue_declare("jobs", durable=True)
+
+    with pytest.raises(ChannelClosedByBroker) as refusal:
+        site.channel(1).queue_declare("jobs", durable=True, **{flag: True})
+
+    assert refusal.value.reply_code == code
+
+
+def test_a_queue_is_deleted_on_a_condition_only_if_that_holds(site):
+    def refusal(channel, **conditions):
+        with pytest.raises(ChannelClosedByBroker) as raised:
+            channel.queue_delete("jobs", **conditions)
+        return raised.value.reply_code, raised.value.reply_text.rpartition("' ")[2]
+
+    owner = site.channel()
+    owner.queue_declare("jobs", durable=True)
+    for turn in range(5):
+        publisher = site.channel(turn, confirms=False)
+        publisher.basic_publish("", "jobs", b"still on its way")
+        assert refusal(publisher, if_empty=True) == (406, "not empty")
+        assert drain(owner, "jobs") == [b"still on its way"]
+
+    with site.connection(1) as connection:
+        connection.channel().basic_consume("jobs", print)
+        assert refusal(site.channel(), if_unused=True, if_empty=True) == (406, "in use")
+    owner.queue_delete("jobs", if_unused=True, if_empty=True)
+    assert site.types() == {}
+
+    owner.queue_declare("jobs", durable=True)
+    owner.basic_publish("", "jobs", b"unwanted")
+    assert owner.queue_delete("jobs", if_unused=True).method.message_count == 1
+
+
+def test_an_account_that_may_not_delete_a_queue_is_not_told_whether_it_is_empty(site):
+    with site.connection() as connection:  # A change of its permissions would close it.
+        owner = connection.channel()
+        owner.confirm_delivery()
+        owner.queue_declare("jobs", durable=True)
+        owner.basic_publish("", "jobs", b"")
+    site.api.send("PUT", api_path("permissions", VHOST, "app1"), dict.fromkeys(("configure", "write", "read"), "^$"))
+
+    with pytest.raises(ChannelClosedByBroker, match="403"):
+        site.channel().queue_delete("jobs", if_empty=True)

@@ -1,7 +1,7 @@
 %% Keeps a client from using a quorum queue that another is still creating. RabbitMQ stores the queue's record before it
 %% starts the replicas. Meanwhile it confirms further declarations, and drops what their clients publish.
 -module(rmqcluster_creation).
--export([existing/1, started/1, after_creator/1]).
+-export([existing/1, started/1, untyped/1, known_untyped/1]).
 
 answer_ms() -> 1000.
 patience_ms() -> 10000.
@@ -14,10 +14,18 @@ existing(Resource) ->
         Queue -> Queue
     end.
 
-%% Returns the queue with this name or `none`, once the channel that creates it has finished its declaration.
-after_creator(Resource) ->
-    take_turn(Resource, fun() -> true end),
-    lookup(Resource).
+%% Returns the untyped queue (shared/rmqcluster_untyped.erl) with this name, or `none`. A queue gets its mark a moment
+%% after it can be used, so this waits for the channel that may be creating it.
+untyped(Resource) ->
+    Queue = lookup(Resource),
+    Queue =/= none andalso amqqueue:get_type(Queue) =:= rabbit_quorum_queue
+        andalso not rmqcluster_untyped:is_marked(Queue) andalso take_turn(Resource, fun() -> true end),
+    known_untyped(Resource).
+
+%% Does the same without waiting.
+known_untyped(Resource) ->
+    Queue = lookup(Resource),
+    case Queue =/= none andalso rmqcluster_untyped:is_marked(Queue) of true -> Queue; false -> none end.
 
 %% This member's copy of the metadata may lack what has just been declared through another member, so it catches up.
 take_turn(Resource, IsNeeded) ->

@@ -1,7 +1,7 @@
 %% Keeps other consumers away from an exclusive one, which a quorum queue would not. It does so only for an untyped
 %% queue (shared/rmqcluster_untyped.erl). The queue does not store that a consumer is exclusive, so an argument says it.
 -module(rmqcluster_exclusive).
--export([admitted/2]).
+-export([admitted/2, is_in_use/1]).
 
 -record('basic.consume', {ticket, queue, consumer_tag, no_local, no_ack, exclusive, nowait, arguments}).
 
@@ -12,7 +12,10 @@ closing_ms() -> 100.
 %% Returns the method that the channel is to handle in place of this one, or {refused, Error}.
 admitted(#'basic.consume'{queue = Name, exclusive = IsExclusive, arguments = Arguments} = Method, VHost) ->
     Resource = rabbit_misc:r(VHost, queue, Name),
-    Queue = untyped(Resource, IsExclusive),
+    Queue = case IsExclusive of
+        true -> rmqcluster_creation:untyped(Resource);
+        false -> rmqcluster_creation:known_untyped(Resource)
+    end,
     case Queue =/= none andalso {is_taken(Queue, IsExclusive), IsExclusive} of
         {true, _} -> {refused, in_exclusive_use(Resource)};
         {false, true} -> Method#'basic.consume'{arguments = lists:keysort(1, [{argument(), bool, true} | Arguments])};
@@ -22,16 +25,8 @@ admitted(#'basic.consume'{queue = Name, exclusive = IsExclusive, arguments = Arg
 in_exclusive_use(Resource) ->
     rabbit_misc:amqp_error(access_refused, "~ts in exclusive use", [rabbit_misc:rs(Resource)], none).
 
-%% Returns the untyped queue with this name, or `none`. A queue gets its mark a moment after it can be used.
-untyped(Resource, IsExclusive) ->
-    case [Queue || {ok, Queue} <- [rabbit_amqqueue:lookup(Resource)],
-                   amqqueue:get_type(Queue) =:= rabbit_quorum_queue] of
-        [] -> none;
-        [Found] ->
-            MayBeNew = IsExclusive andalso not rmqcluster_untyped:is_marked(Found),
-            Current = case MayBeNew of true -> rmqcluster_creation:after_creator(Resource); false -> Found end,
-            case Current =/= none andalso rmqcluster_untyped:is_marked(Current) of true -> Current; false -> none end
-    end.
+%% Tells whether the queue has a consumer. It gets no new one until the channel has handled its method.
+is_in_use(Queue) -> is_taken(Queue, true).
 
 is_taken(Queue, IsExclusive) ->
     {_, Leader} = amqqueue:get_pid(Queue),

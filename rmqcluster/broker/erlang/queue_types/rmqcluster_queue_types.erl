@@ -36,30 +36,31 @@ description() -> [{description, <<"Chooses the type of a queue whose declaration
 %% name the same method, and the sharding plugin's names `queue.declare` and `basic.consume`.
 applies_to() -> [].
 
-init(Channel) -> catch rabbit_channel:get_vhost(Channel).
+init(Channel) -> {catch rabbit_channel:get_vhost(Channel), catch rabbit_channel:get_user(Channel)}.
 
-intercept(Method, Content, VHost) ->
+intercept(Method, Content, Client) ->
     case element(1, Method) of
         'basic.publish' -> rmqcluster_transactions:published(), {Method, Content};
         'tx.commit' -> rmqcluster_transactions:committed(), {Method, Content};
-        Name when Name =:= 'queue.declare'; Name =:= 'basic.qos'; Name =:= 'basic.consume'; Name =:= 'basic.cancel';
-                  Name =:= 'tx.select' -> {checked(Method, VHost), Content};
+        Name when Name =:= 'queue.declare'; Name =:= 'queue.delete'; Name =:= 'tx.select'; Name =:= 'basic.qos';
+                  Name =:= 'basic.consume'; Name =:= 'basic.cancel' -> {checked(Method, Client), Content};
         _ -> {Method, Content}
     end.
 
 %% Returns the method that the channel is to handle, or closes the channel.
-checked(Method, VHost) ->
+checked(Method, {VHost, User}) ->
     %% Asking for the default fails while the vhost is being deleted.
-    case (catch defaults_to_quorum(VHost)) =:= true andalso adapted(Method, VHost) of
+    case (catch defaults_to_quorum(VHost)) =:= true andalso adapted(Method, VHost, User) of
         false -> Method;
         {refused, Error} -> rabbit_misc:protocol_error(Error);
         Adapted -> Adapted
     end.
 
-adapted(Method, VHost) ->
+adapted(Method, VHost, User) ->
     try
         case element(1, Method) of
             'queue.declare' -> declared(Method, VHost);
+            'queue.delete' -> rmqcluster_deletion:checked(Method, VHost, User);
             'basic.consume' -> rmqcluster_exclusive:admitted(rmqcluster_prefetch:adapted(Method, VHost), VHost);
             'tx.select' -> rmqcluster_transactions:selected(), Method;
             _ -> rmqcluster_prefetch:adapted(Method, VHost)
@@ -85,8 +86,13 @@ declared(#'queue.declare'{durable = true, exclusive = false, auto_delete = false
         {_, <<"quorum">>} -> rmqcluster_creation:existing(Resource), Method;
         _ -> Method
     end;
-declared(Method, _) ->
-    Method.
+declared(#'queue.declare'{arguments = Arguments} = Method, VHost) ->
+    %% RabbitMQ would call this declaration classic, and then not check that an existing quorum queue is of its kind.
+    NamesType = lists:keymember(<<"x-queue-type">>, 1, Arguments),
+    case NamesType orelse rmqcluster_creation:untyped(resource(Method, VHost)) =:= none of
+        true -> Method;
+        false -> Method#'queue.declare'{arguments = lists:keysort(1, type(<<"quorum">>) ++ Arguments)}
+    end.
 
 resource(#'queue.declare'{queue = Name}, VHost) ->
     rabbit_misc:r(VHost, queue, binary:replace(Name, [<<"\n">>, <<"\r">>], <<>>, [global])).
