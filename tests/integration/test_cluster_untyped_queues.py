@@ -11,6 +11,7 @@ from pika.exceptions import ChannelClosedByBroker, NackError
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient, api_path
+from rmqcluster.cluster.core.versions import is_older
 from tests.support.clusters.cluster import await_ready, drain, get_message
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
@@ -31,7 +32,7 @@ SLOW_CREATION = f"""
 LAST_USE = f"""
     {{ok, Queue}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{VHOST}">>, queue, <<"old">>)),
     {{ok, {{_, Fields}}, _}} = ra:local_query(amqqueue:get_pid(Queue), {{erlang, tuple_to_list, []}}),
-    lists:max(lists:filter(fun is_integer/1, Fields)).
+    lists:max(lists:filter(fun erlang:is_integer/1, Fields)).
 """
 
 
@@ -72,14 +73,12 @@ class Site:
         return {name: row["type"] for name, row in self.queues().items()}
 
     def await_settings(self, wanted):
-        """Wait until the policies give these queues these settings, apart from a delivery limit."""
+        """Wait until their policies give these queues these settings, apart from a delivery limit."""
 
         def settings():
-            queues = self.queues()
-            found = {name: dict(queues[name].get("effective_policy_definition") or {}) for name in wanted}
-            for definition in found.values():
-                definition.pop("delivery-limit", None)
-            return found
+            queues, policies = self.queues(), self.policies()
+            found = {name: policies.get(queues[name].get("policy"), {}).get("definition", {}) for name in wanted}
+            return {name: {key: keys[key] for key in keys.keys() - {"delivery-limit"}} for name, keys in found.items()}
 
         wait_until(lambda: settings() == wanted, PATIENCE_SECONDS, f"the settings are {wanted}")
 
@@ -290,6 +289,9 @@ def test_a_queue_keeps_its_derived_policy_when_it_gets_other_arguments(site):
     ["own 2, global 15", "own 2, global 0", "global 15, own 2, consume, global 0", "global 3, consume, own 2"],
 )
 def test_a_consumer_with_two_prefetches_holds_what_it_holds_where_classic_is_the_default(site, program):
+    if "consume" in program and is_older(site.api.get("/api/overview")["rabbitmq_version"], "4.0"):
+        pytest.skip("on this RabbitMQ, a running consumer keeps its prefetch")
+
     def run(queue):
         channel = site.channel()
         channel.queue_declare(queue, durable=True)
@@ -362,12 +364,13 @@ def test_one_of_several_simultaneous_exclusive_consumers_wins(site):
 
 @pytest.mark.parametrize(("flag", "code"), [("exclusive", 405), ("auto_delete", 406)])
 def test_a_lasting_queue_cannot_be_declared_as_a_temporary_one(site, flag, code):
-    site.channel().queue_declare("jobs", durable=True)
-
-    with pytest.raises(ChannelClosedByBroker) as refusal:
-        site.channel(1).queue_declare("jobs", durable=True, **{flag: True})
-
-    assert refusal.value.reply_code == code
+    creator = site.channel()
+    for name in ("first", "second", "third"):
+        other = site.channel()
+        creator.queue_declare(name, durable=True)
+        with pytest.raises(ChannelClosedByBroker) as refusal:
+            other.queue_declare(name, durable=True, **{flag: True})  # It comes while the queue is being marked.
+        assert refusal.value.reply_code == code
 
 
 def test_a_queue_is_deleted_on_a_condition_only_if_that_holds(site):

@@ -8,11 +8,15 @@
 -module(rmqcluster_transactions).
 -export([selected/0, published/0, committed/0]).
 
-%% Positions in the record `ch`.
+%% Positions in the record `ch`. That of the unconfirmed messages depends on the series, so it is found by shape.
 transaction() -> 4.
-next_number() -> 11.
-unconfirmed() -> 12.
-refused() -> 14.
+next_number(Channel) -> unconfirmed(Channel) - 1.
+refused(Channel) -> unconfirmed(Channel) + 2.
+
+unconfirmed(Channel) ->
+    [At] = [Position || Position <- lists:seq(2, tuple_size(Channel)),
+                        {rabbit_confirms, _, _} <- [element(Position, Channel)]],
+    At.
 
 placeholder(Kind) -> rabbit_misc:r(<<>>, Kind, <<"rmqcluster">>).
 
@@ -30,19 +34,20 @@ advance(From, To, Change) ->
 
 %% The placeholder takes the number before that of the transaction's first message, since numbers have to ascend.
 hold(Channel) ->
-    case {element(transaction(), Channel), element(unconfirmed(), Channel), element(refused(), Channel)} of
+    At = unconfirmed(Channel),
+    case {element(transaction(), Channel), element(At, Channel), element(refused(Channel), Channel)} of
         {{_Messages, _Acknowledgements}, {rabbit_confirms, undefined, _} = None, []} ->
-            Number = element(next_number(), Channel) - 2,
-            Held = rabbit_confirms:insert(Number, [placeholder(queue)], placeholder(exchange), None),
-            setelement(unconfirmed(), Channel, Held);
-        {Transaction, {rabbit_confirms, _, _}, _} when is_atom(Transaction) -> Channel  % The client has made a mistake.
+            Number = element(next_number(Channel), Channel) - 2,
+            setelement(At, Channel, rabbit_confirms:insert(Number, [placeholder(queue)], placeholder(exchange), None));
+        {Transaction, _, _} when is_atom(Transaction) -> Channel  % The client has made a mistake.
     end.
 
 release(Channel) ->
-    {_, Unconfirmed} = rabbit_confirms:remove_queue(placeholder(queue), element(unconfirmed(), Channel)),
-    Released = setelement(unconfirmed(), Channel, Unconfirmed),
+    At = unconfirmed(Channel),
+    {_, Unconfirmed} = rabbit_confirms:remove_queue(placeholder(queue), element(At, Channel)),
+    Released = setelement(At, Channel, Unconfirmed),
     self() ! timeout,  % This has the channel answer the commit, unless it still waits for a queue.
-    case {element(transaction(), Channel), element(refused(), Channel)} of
+    case {element(transaction(), Channel), element(refused(Channel), Channel)} of
         {committing, [_ | _]} -> setelement(transaction(), Released, failed);
         _ -> Released
     end.

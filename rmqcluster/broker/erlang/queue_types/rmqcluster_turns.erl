@@ -29,10 +29,14 @@ attempt(Lock, Arbiter) ->
     unalias(Alias),
     receive {Alias, _} -> ok after 0 -> ok end,
     case Outcome of
-        taken -> rmqcluster_channel:afterwards(fun() -> exit(Holder, kill) end);
+        taken -> end_afterwards(Holder);
         _ -> exit(Holder, kill)
     end,
     Outcome.
+
+%% The second step puts the end behind whatever else the interceptor leaves for after this method.
+end_afterwards(Holder) ->
+    rmqcluster_channel:afterwards(fun() -> rmqcluster_channel:afterwards(fun() -> exit(Holder, kill) end) end).
 
 hold(Lock, Arbiter, Channel, Alias) ->
     Monitor = monitor(process, Channel),
