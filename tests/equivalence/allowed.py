@@ -32,7 +32,8 @@ class Scene:
 
     def was_declared_with(self, queue, argument):
         declarations = [one for one in self.earlier_steps if isinstance(one, Declare | Crowd) and one.queue == queue]
-        return any(one.arguments.get(argument) for one in declarations)
+        creations = [one for one in declarations if not getattr(one, "passive", False)]
+        return bool(creations and creations[0].arguments.get(argument))
 
     def last_declared(self, channel):
         declarations = [one for one in self.earlier_steps if isinstance(one, Declare) and one.channel == channel]
@@ -70,7 +71,7 @@ def is_count_of_deliveries(difference, scene):
     return (
         difference.aspect == Aspect.TRAIT
         and difference.subject in COUNTS
-        and difference.alone == ABSENT
+        and difference.ours != ABSENT
         and difference.delivery.traits["redelivered"]
     )
 
@@ -124,7 +125,7 @@ def is_count_of_consumers(difference, scene):
 
 def is_accepted_quorum_argument(difference, scene):
     return (
-        isinstance(scene.step, Declare | Crowd)
+        isinstance(scene.step, Declare | Crowd | Consume)
         and not QUORUM_ARGUMENTS.isdisjoint(scene.step.arguments)
         and codes_in(scene.alone) == {PRECONDITION_FAILED}
         and not codes_in(scene.ours)
@@ -193,7 +194,7 @@ def is_changed_global_prefetch(difference, scene):
 ALLOWED = [
     Allowed(
         "delivery_count",
-        "A message that is delivered again has the header `x-delivery-count` or `x-acquired-count`.",
+        "When a message is delivered again, the queue sets its header `x-delivery-count` or `x-acquired-count`.",
         is_count_of_deliveries,
     ),
     Allowed(
@@ -214,7 +215,7 @@ ALLOWED = [
     ),
     Allowed(
         "quorum_arguments",
-        "A declaration with an argument that only quorum queues have, such as `x-delivery-limit`, is accepted.",
+        "An argument that only quorum queues and their consumers have, such as `x-delivery-limit`, is accepted.",
         is_accepted_quorum_argument,
     ),
     Allowed(
