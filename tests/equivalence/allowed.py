@@ -106,9 +106,10 @@ def is_choice_of_consumer(difference, scene):
 def _are_in_one_order(deliveries, others):
     """Tells whether the new messages that are in both lists have the same order in each."""
     first, second = ([one.message for one in got if not one.traits["redelivered"]] for got in (deliveries, others))
-    return list(dict.fromkeys(name for name in first if name in second)) == list(
-        dict.fromkeys(name for name in second if name in first)
-    )
+    common = set(first) & set(second)
+    return [name for name in dict.fromkeys(first) if name in common] == [
+        name for name in dict.fromkeys(second) if name in common
+    ]
 
 
 def is_count_of_consumers(difference, scene):

@@ -6,6 +6,8 @@ from collections import Counter, defaultdict
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 
+import httpx
+
 from tests.equivalence.observations import Aspect
 from tests.equivalence.place import new_place
 from tests.equivalence.shrinking import shrink
@@ -81,7 +83,7 @@ class Judge:
         places = await self._free.get()
         try:
             for _ in range(1 + REPEATS):
-                with suppress(TooSlow):
+                with suppress(TooSlow, httpx.RemoteProtocolError):  # A broker hangs up on a request that stalls.
                     return await Trial(places, program, quiet_seconds).run()
             return None
         finally:

@@ -82,7 +82,8 @@ class ClientChannel(Channel):
         self._unconfirmed = {}
 
     def settle(self, held, is_taken):
-        self.held = [one for one in self.held if one not in held]
+        tags = {one.tag for one in held}
+        self.held = [one for one in self.held if one.tag not in tags]
         if self.mode == "tx":
             self.uncommitted += [(one, is_taken) for one in held]
         elif is_taken:
@@ -128,7 +129,7 @@ class ClientChannel(Channel):
             self._side.ledger.taken[message] += 1
         else:
             self.held.append(Held(self._side.step, consumer, method.delivery_tag, message))
-        held = sum(one.consumer == consumer for one in self.held)
+        held = [one.consumer.name for one in self.held].count(consumer.name)
         traits = self._side.in_program(traits_of(method, properties, body))
         self._side.seen.add_delivery(Delivery(message, consumer, traits, held))
 
