@@ -224,6 +224,13 @@ def test_a_clock_that_is_set_back_does_not_return_a_dead_members_expired_announc
     assert sum("redis_clock_steps" in line for line in result.lines) == 2, result
 
 
+def test_a_founder_that_offers_itself_three_times_on_one_reading_does_not_pause() -> None:
+    result = run_seed(5651440, tracing=True)
+
+    assert not result.failure, result
+    assert sum("OfferFounder" in line for line in result.lines) >= 3, result
+
+
 def test_an_old_copy_goes_unnoticed_if_redis_is_emptied_and_its_only_witness_is_down() -> None:
     """This is a limit of S8. The cluster still has to become whole."""
     result = run_seed(5642661, tracing=True)

@@ -40,7 +40,17 @@ class RuleStreak:
     action: object  # the last action of the rule's outcome, as `essence` returns it; its success counts for all
     successes: int = 0
     succeeded_at: float = 0.0
+    read_at: float = 0.0  # when Redis was read for the last attempt
     ineffective: IneffectiveAction | None = None  # set once the cause has outlasted the free tries
+
+    def after_success(self, now: float, *, writes_to_redis: bool) -> "RuleStreak":
+        """Return the streak with one more success.
+
+        A write to Redis does not count if it was decided on a reading that could not show the previous one.
+        """
+        if writes_to_redis and self.read_at < self.succeeded_at:
+            return self
+        return replace(self, successes=self.successes + 1, succeeded_at=now)
 
     @property
     def pause_seconds(self) -> float:

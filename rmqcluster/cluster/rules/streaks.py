@@ -40,9 +40,10 @@ def _next(streak: RuleStreak | None, rule: Rule, o: Observation, decision: Decis
     if decision.rule == rule.number and decision.actions:
         cause = cause_of(rule, o, decision.actions)
         action = essence(decision.actions[-1])
+        read_at = o.store.at if o.store is not None else o.now
         if streak is None or streak.cause != cause:
-            return RuleStreak(cause, circumstances(o), action)
-        return _seen_again(replace(streak, action=action), rule, o)
+            return RuleStreak(cause, circumstances(o), action, read_at=read_at)
+        return _seen_again(replace(streak, action=action, read_at=read_at), rule, o)
     if streak is None:
         return None
     if rule.number in decision.paused:

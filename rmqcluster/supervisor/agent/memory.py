@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 
 from rmqcluster.cluster.core import evidence, limping, model, renewal, upkeep
-from rmqcluster.cluster.core.actions import EndOperation, StartOperation
+from rmqcluster.cluster.core.actions import EndOperation, StartOperation, StoreAction
 from rmqcluster.cluster.core.backoff import FREE_TRIES, IneffectiveAction, RuleStreak, essence
 from rmqcluster.cluster.core.differences import stamp_wanted
 from rmqcluster.cluster.core.disk import DiskHealth, FileCheck
@@ -259,7 +259,7 @@ class Memory:
         with self._lock:
             self.ends_accepted += action is self.ending
             self.streaks = {
-                rule: replace(streak, successes=streak.successes + 1, succeeded_at=now)
+                rule: streak.after_success(now, writes_to_redis=isinstance(action, StoreAction))
                 if streak.action == succeeded
                 else streak
                 for rule, streak in self.streaks.items()

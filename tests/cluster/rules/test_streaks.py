@@ -72,6 +72,17 @@ def test_the_pauses_double_up_to_five_minutes():
     assert seconds == [0, 1, 2, 12, 32, 72, 152, 312, 612, 912]
 
 
+def test_writes_that_are_decided_on_one_reading_count_once():
+    supervisor = Supervisor()
+    stale = with_store(holder(master=None), at=NOW)
+    supervisor.seeing = lambda o: replace(o, now=supervisor.now, streaks=supervisor.memory.streaks)
+
+    decisions = [supervisor.tick(stale, after=0.05) for _ in range(2 * FREE_TRIES)]
+
+    assert all(decision.actions for decision in decisions)
+    assert [streak.successes for streak in supervisor.memory.streaks.values()] == [1]
+
+
 def test_it_is_named_only_once_the_last_free_try_has_had_time_to_show():
     supervisor = Supervisor()
     for _ in range(FREE_TRIES + 1):
