@@ -72,6 +72,18 @@ def test_the_files_of_a_replica_show_how_far_its_log_reaches(broker):
     broker.shows(True, lambda: replica.name in raft_files.names_in_table(replica.parent / "names.dets"))
 
 
+def test_the_name_of_a_new_replica_can_be_saved_at_once(broker):
+    code = """UId = rmqcluster_ra:uid(rmqcluster_ra:name(queue(Q))), rmqcluster_ra:save_names([node()], 5000),
+              {ok, Table} = file:read_file(filename:join(filename:dirname(rmqcluster_ra:directory(UId)), "names.dets")),
+              binary:match(Table, UId) =/= nomatch"""
+    with broker.channel() as channel:
+        fill(channel, "saved_first", "quorum")
+        assert broker.value(code, Q="saved_first")  # This has compiled the code, which takes longer than Ra's delay.
+        fill(channel, "saved_at_once", "quorum")
+
+        assert broker.value(code, Q="saved_at_once")
+
+
 def test_the_window_of_a_replica_can_be_set_in_its_state(broker):
     code = """rmqcluster_janitor_window:resize(maps:keys(rmqcluster_janitor_window:positions())),
               {ok, #{max_pipeline_count := Entries}, _} = ra:member_overview(server(Q)), Entries"""

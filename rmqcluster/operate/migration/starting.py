@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from threading import Event
 from typing import Any
 
 from rmqcluster.base.commands import MIGRATE, STATUS
@@ -29,6 +30,9 @@ from rmqcluster.operate.transfer.link import RawLink
 from rmqcluster.operate.vhost_access import vhost_access
 
 START_SECONDS = 45.0  # how long to wait for the forwarder to connect
+# RabbitMQ writes a new quorum queue to disk this late. What the forwarder moved into it sooner would be gone from the
+# source, and lost here if all members died.
+NEW_QUEUE_SECONDS = 3.0
 
 
 def name_source(run: MigrationRun) -> dict[str, Any]:
@@ -59,6 +63,8 @@ def start(run: MigrationRun) -> dict[str, Any]:
     with run.recorded(f"{listed(planned.vhosts)} copied from {run.address.endpoint}"):
         _admit(run, wanted, planned.vhosts)
         _copy(run, planned)
+        if planned.additions["queues"]:
+            Event().wait(NEW_QUEUE_SECONDS)
         run.store(wanted)
     run.begun = wanted
     run.say("waiting for the forwarder")

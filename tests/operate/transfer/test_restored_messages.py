@@ -205,6 +205,30 @@ def test_an_interrupted_restore_brings_back_what_was_lost_before_it_is_run_again
     assert shop.evaluate("maps:is_key(rmqcluster_restore, amqqueue:get_options(Q))", "a") is False
 
 
+def test_a_restore_continues_after_all_members_have_died_just_after_it_declared_a_queue(shop, monkeypatch):
+    members = (1, 2, 3)
+    shop.queue("young", QUORUM, numbered(6000))
+    shop.back_up()
+    shop.channel.queue_delete("young")
+
+    def cut_the_power():
+        for number in members:
+            shop.cluster.kill(number)
+        raise CommandFailed("the power has failed")
+
+    with monkeypatch.context() as patch:
+        once_past(patch, 0, cut_the_power)
+        shop.command("restore", "b.zip", "--yes", code=1)
+    for number in members:
+        shop.cluster.start(number)
+    shop.cluster.await_members()
+    shop.command("wait", "--whole")
+
+    shop.restore()
+
+    assert set(shop.numbers("young")) == set(range(6000))
+
+
 CONFIG = """#{machine_state := Machine} = element(3, element(2, sys:get_state(amqqueue:get_pid(Q)))),
     list_to_binary(io_lib:format("~0p", [element(2, Machine)]))"""
 

@@ -10,6 +10,7 @@
 %% The name of the lock, and the key among a queue's options.
 key() -> rmqcluster_restore.
 answer_ms() -> 60000.
+saving_ms() -> 3000.
 %% Quorum queues keep in memory what is in the shared write-ahead log. It is rolled over after this many bytes.
 roll_over_bytes() -> 64 * 1024 * 1024.
 %% Free disk space is measured only every few seconds, and the write-ahead log is copied when it is rolled over.
@@ -17,6 +18,9 @@ disk_margin_bytes() -> 4 * roll_over_bytes().
 
 %% Takes the lock that admits one restore at a time, and returns the positions. The lock ends with this process.
 handle(#{<<"verb">> := <<"begin">>}, _) ->
+    %% The queues may be new, and one that came back empty would keep its position. A member that does not answer
+    %% holds nothing up, since the others are a majority or nothing is confirmed.
+    _ = (catch rmqcluster_ra:save_names([node() | nodes()], saving_ms())),
     put(number, 0),
     put(unrolled_bytes, 0),
     put(queues, rabbit_queue_type:init()),

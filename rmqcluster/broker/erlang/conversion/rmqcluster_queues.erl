@@ -89,15 +89,12 @@ start_replicas(Q) ->
         lists:member(Node, [node() | nodes()]), Call(Node, rabbit, is_running, [])],
     [Call(Node, rabbit_quorum_queue, recover, [amqqueue:get_vhost(Q), [Q]])
         || {Name, Node} <- Servers, Call(Node, erlang, whereis, [Name]) =:= undefined],
-    %% Ra saves a new replica's name only after a while. One whose member dies before that starts again empty, although
-    %% it has confirmed messages. A conversion fills its queues at once, and deletes the originals.
-    [ok = Call(Node, dets, sync, [names_table()]) || {_, Node} <- Servers],
+    %% A conversion fills its queues at once, and deletes the originals.
+    rmqcluster_ra:save_names([Node || {_, Node} <- Servers], 20000),
     IsFollower = fun({Name, Node}) ->
         [follower] =:= [element(2, Row) || Row <- Call(Node, ets, lookup, [ra_state, Name])]
     end,
     Servers =/= [] andalso lists:all(IsFollower, Servers) andalso (catch ra:trigger_election(hd(Servers), 2000)).
-
-names_table() -> #{names := #{directory_rev := Table}} = ra_system:fetch(quorum_queues), Table.
 
 %% Deletes the entry's helper if it is empty, and tells whether it did.
 retire_helper(Entry) ->

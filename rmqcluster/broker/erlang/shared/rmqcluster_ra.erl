@@ -1,6 +1,6 @@
 %% Finds this broker's Ra servers, such as the replicas of quorum queues, and reads what Ra's tables say about them.
 -module(rmqcluster_ra).
--export([name/1, uid/1, directory/1, running/0, membership/1, counter/3]).
+-export([name/1, uid/1, directory/1, running/0, membership/1, counter/3, save_names/2]).
 
 %% Returns the name of a quorum queue's Raft group, under which each of its replicas is registered.
 name(Queue) ->
@@ -35,3 +35,10 @@ counter(RaName, Counter, IfUnknown) ->
         #{Counter := Value} -> Value;
         _ -> IfUnknown
     end.
+
+%% Has these members write the names of their replicas to disk, and fails if one does not.
+%% Ra saves a new replica's name only after a while. One whose member dies before that starts again empty, although it
+%% has confirmed messages.
+save_names(Nodes, TimeoutMs) ->
+    #{names := #{directory_rev := Table}} = ra_system:fetch(quorum_queues),
+    lists:foreach(fun(Reply) -> {ok, ok} = Reply end, erpc:multicall(Nodes, dets, sync, [Table], TimeoutMs)).
