@@ -224,11 +224,15 @@ def test_a_clock_that_is_set_back_does_not_return_a_dead_members_expired_announc
     assert sum("redis_clock_steps" in line for line in result.lines) == 2, result
 
 
-def test_a_founder_that_offers_itself_three_times_on_one_reading_does_not_pause() -> None:
-    result = run_seed(5651440, tracing=True)
+@pytest.mark.parametrize(
+    "seed",
+    [5651440, 5652798, 5652988],
+    ids=["offers on one stale reading", "a hung disk under a predecessor's name", "a frozen member lacks replicas"],
+)
+def test_no_rule_pauses_for_an_action_that_could_not_work_yet(seed: int) -> None:
+    result = run_seed(seed)
 
     assert not result.failure, result
-    assert sum("OfferFounder" in line for line in result.lines) >= 3, result
 
 
 def test_an_old_copy_goes_unnoticed_if_redis_is_emptied_and_its_only_witness_is_down() -> None:

@@ -255,10 +255,11 @@ def wait_for_operation(o: Observation) -> Outcome:
 def unregister(o: Observation) -> tuple[Leave, ...]:
     """Return the action that removes this member's registration and master label, if Redis still has either.
 
-    A member whose broker is dead gives them up at once, rather than waiting for its heartbeat to expire.
+    A member whose broker is dead gives them up at once, rather than waiting for its heartbeat to expire. While
+    another instance owns the node name, they are that one's, and Redis would leave them.
     """
     has_label = o.store is not None and (o.me in o.store.members or o.store.master == o.me)
-    return (Leave(final=False),) if has_label else ()
+    return (Leave(final=False),) if has_label and not name_taken(o) else ()
 
 
 def take_name(o: Observation) -> Outcome:
@@ -396,10 +397,13 @@ def joiner_inspection_due(o: Observation) -> bool:
 def replicas_missing(o: Observation) -> bool:
     """Tell whether a current inspection found replicas to add, or to remove from former members.
 
-    This is False during an alarm, and for a while after a long action has failed.
+    This is False during an alarm, and for a while after a long action has failed. A member that the inspection has not
+    found running does not count, even if the broker's older view still has it, because a growth would skip it.
     """
+    if o.queues is None or not upkeep.is_current(o):
+        return False
     alarms = o.view.alarms if o.view is not None else ()
-    are_missing = upkeep.is_current(o) and upkeep.missing_replicas(o) > 0
+    are_missing = growth.missing_count(o.queues, upkeep.usable(o) & o.queues.running, o.policy.replicas) > 0
     return are_missing and not alarms and not upkeep.failed_lately(o)
 
 
