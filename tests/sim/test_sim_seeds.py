@@ -235,6 +235,12 @@ def test_no_rule_pauses_for_an_action_that_could_not_work_yet(seed: int) -> None
     assert not result.failure, result
 
 
+def test_an_old_copy_does_not_vote_while_the_member_that_missed_its_last_run_is_down() -> None:
+    result = run_seed(5654543)
+
+    assert not result.failure, result
+
+
 def test_an_old_copy_goes_unnoticed_if_redis_is_emptied_and_its_only_witness_is_down() -> None:
     """This is a limit of S8. The cluster still has to become whole."""
     result = run_seed(5642661, tracing=True)

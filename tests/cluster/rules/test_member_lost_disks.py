@@ -267,13 +267,15 @@ def test_255_is_announced_as_blank(disk: Any, store: Any, told: DiskKind) -> Non
 
 
 def test_280_holds_a_disk_that_redis_alone_remembers_newer() -> None:
-    """280: an old copy would outvote who knows more; the other disks, once heard, outrank Redis."""
+    """280: an old copy would outvote who knows more; the other disks, once they serve, outrank Redis."""
     disk, hint = replace(KNOWS_ALL, generation=5), {"generations": {A: 6}}
     knows = {"mutual": None, "generations": ((A, 5),)}
 
     assert "accept rabbit@a" in str(fires(280, observe(disk, store=stored(**hint))).held)
     fires(280, observe(disk, store=stored(member(B, **knows), **hint)))
-    fires(340, observe(disk, store=stored(member(B, **knows), member(C, **knows), **hint)), act.StartBroker)
+    both = stored(member(B, **knows), member(C, **knows), **hint)
+    fires(280, observe(disk, store=replace(both, heartbeats={B: 10.0})))
+    fires(340, observe(disk, store=replace(both, heartbeats={B: 10.0, C: 10.0})), act.StartBroker)
     fires(340, observe(replace(disk, generation=6), store=stored(**hint)), act.StartBroker)
     fires(340, observe(replace(disk, generation=None), store=stored(**hint)), act.StartBroker)
 
