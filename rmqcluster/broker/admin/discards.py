@@ -13,14 +13,13 @@ from rmqcluster.broker.admin.policy_effects import (
     DEAD_LETTERS,
     LowerLimit,
     PolicyChange,
+    as_classic,
     lower_limits_in_turn,
     lower_refusing_limits,
 )
 from rmqcluster.broker.definitions.comparison import Action, RowDifference
-from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM
 from rmqcluster.broker.definitions.live import Live
 from rmqcluster.broker.definitions.policy_copies import is_policy
-from rmqcluster.broker.definitions.policy_resolver import PolicyRule
 from rmqcluster.broker.definitions.rows import Row
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.erlang.modules import Modules
@@ -139,7 +138,10 @@ def of_changes(broker: Live, changes: Sequence[RowDifference], counter: QueueCou
         return []
     steps = _policy_changes(policies)
     causes = {step.name: change for step, change in zip(steps, policies, strict=True)}
-    queues = [*broker.definitions["queues"], *counter.exclusive_queues, *_as_classic(broker, steps, counter)]
+    queues = [*broker.definitions["queues"], *counter.exclusive_queues]
+    all_policies = [*broker.definitions["policies"], *(step.row for step in steps if step.section == "policies")]
+    doubles = as_classic(queues, all_policies, broker.version)
+    queues += [row for row in doubles if (row["vhost"], row["name"]) in counter.untyped_queues]
     lowered = lower_limits_in_turn(queues, broker.definitions, steps, broker.version)
     # A message keeps the TTL that it got on arrival, so a lower one discards nothing that is waiting.
     limits = [limit for limit in lowered if limit.key != "message-ttl"]
@@ -155,21 +157,6 @@ def of_changes(broker: Live, changes: Sequence[RowDifference], counter: QueueCou
     for discard in sorted(discards, key=lambda loss: (loss.messages is not None, -(loss.messages or 0), loss.queue)):
         greatest.setdefault(discard.queue, discard)
     return list(greatest.values())
-
-
-def _as_classic(broker: Live, steps: Iterable[PolicyChange], counter: QueueCounter) -> list[Row]:
-    """Return the untyped queues as classic ones, in the vhosts that have or get a policy which quorum queues ignore."""
-
-    def is_only_for_classic(row: Row) -> bool:
-        definition = row.get("definition")
-        keys = definition if isinstance(definition, dict) else {}  # The import will say what is wrong with the row.
-        policy = PolicyRule(row["name"], "", row.get("apply-to", "all"), 0, keys)
-        return policy.fits(CLASSIC, broker.version) and not policy.fits(QUORUM, broker.version)
-
-    policies = [*broker.definitions["policies"], *(step.row for step in steps if step.section == "policies")]
-    vhosts = {row["vhost"] for row in policies if is_only_for_classic(row)}
-    queues = (row for row in broker.definitions["queues"] if row["vhost"] in vhosts and row["type"] == QUORUM)
-    return [{**row, "type": CLASSIC} for row in queues if (row["vhost"], row["name"]) in counter.untyped_queues]
 
 
 def may_fill_queues(broker: Live, changes: Sequence[RowDifference], counter: QueueCounter) -> bool:

@@ -94,6 +94,22 @@ class PolicyChange:
         return self.section, self.row.get("vhost", ""), self.row.get("name", "")
 
 
+def as_classic(queues: Iterable[Row], policies: Iterable[Row], version: str) -> list[Row]:
+    """Return the quorum queues as classic ones, in the vhosts where one of these policies is only for classic queues.
+
+    The members pass such a policy on to the quorum queues whose clients named no type.
+    """
+
+    def is_only_for_classic(row: Row) -> bool:
+        definition = row.get("definition")
+        keys = definition if isinstance(definition, dict) else {}  # The import will say what is wrong with the row.
+        policy = PolicyRule(row.get("name", ""), "", row.get("apply-to", "all"), 0, keys)
+        return policy.fits("classic", version) and not policy.fits("quorum", version)
+
+    vhosts = {row.get("vhost") for row in policies if is_only_for_classic(row)}
+    return [{**row, "type": "classic"} for row in queues if row["vhost"] in vhosts and row["type"] == "quorum"]
+
+
 def lower_limits(queues: Iterable[Row], present: Sections, imported: Sections, version: str) -> Iterator[LowerLimit]:
     """Yield each limit that a queue gets, or that is lowered, if `imported` is added to the `present` definitions.
 

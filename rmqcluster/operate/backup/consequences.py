@@ -11,7 +11,14 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from rmqcluster.base.commands import with_names
-from rmqcluster.broker.admin.policy_effects import LowerLimit, PolicyName, lower_limits, other_changes, queue_limits
+from rmqcluster.broker.admin.policy_effects import (
+    LowerLimit,
+    PolicyName,
+    as_classic,
+    lower_limits,
+    other_changes,
+    queue_limits,
+)
 from rmqcluster.broker.argument_types import EXACT, is_ambiguous
 from rmqcluster.broker.definitions.disconnections import disconnections
 from rmqcluster.broker.definitions.exchange_types import DELAYED, Routing, routing, sorts_destinations, unknown_plugins
@@ -72,8 +79,17 @@ def not_saved(contents: Inventory) -> Iterator[Consequence]:
 
 
 def new_limits(running: Inventory, deviations: Sequence[Deviation]) -> list[LowerLimit]:
-    """Return the limits of existing queues that restoring the policies would lower."""
-    return list(lower_limits(_queues(running), running.definitions, _policies(deviations), running.version))
+    """Return the limits of existing queues that restoring the policies would lower.
+
+    The definitions do not say whether a queue's client named its type, so where quorum is the default, each quorum
+    queue is also judged as a classic one.
+    """
+    queues, restored = _queues(running), _policies(deviations)
+    quorum_vhosts = {row.get("name") for row in running.rows("vhosts") if _default_type(row) == "quorum"}
+    policies = [row for row in (*running.rows("policies"), *restored["policies"]) if row.get("vhost") in quorum_vhosts]
+    queues += as_classic(queues, policies, running.version)
+    limits = lower_limits(queues, running.definitions, restored, running.version)
+    return list({(limit.vhost, limit.queue, limit.consequence): limit for limit in limits}.values())
 
 
 def without_losses(
@@ -232,25 +248,25 @@ def _of_exchanges(saved: Inventory, running: Inventory, bindings: Sequence[Row])
             yield Consequence(ConsequenceKind.ROUTING, vhost, text, newly_bound)
 
 
+def _default_type(vhost: Row) -> str:
+    return essence("vhosts", vhost)["default_queue_type"] or "classic"
+
+
 def _of_vhosts(running: Inventory, deviations: Sequence[Deviation]) -> Iterator[Consequence]:
     """Yield the declarations that would fail because a vhost's default queue type or max-queues is restored."""
-
-    def default_type(row: Row) -> str:
-        return essence("vhosts", row)["default_queue_type"] or "classic"
-
     queue_types: dict[str, dict[str, str]] = defaultdict(dict)
     for (vhost, name), queue in running.queues.items():
         queue_types[vhost][name] = queue.kind
-    defaults = {row.get("name"): default_type(row) for row in running.rows("vhosts")}
+    defaults = {row.get("name"): _default_type(row) for row in running.rows("vhosts")}
     for row in _written(deviations, "vhosts"):
         vhost = row.get("name", "")
         present_default = defaults.get(row.get("name"))
         # Where quorum is the default, a declaration without a type gets that of the existing queue.
-        if default_type(row) not in (present_default, "quorum") and (
+        if _default_type(row) not in (present_default, "quorum") and (
             queues := sorted(name for name, kind in queue_types[vhost].items() if kind == present_default)
         ):
             text = (
-                f"the default queue type becomes {default_type(row)}, "
+                f"the default queue type becomes {_default_type(row)}, "
                 f"so declaring a {present_default} queue without its type fails"
             )
             yield Consequence(ConsequenceKind.QUEUE_TYPE, vhost, text, tuple(queues), asks=True)

@@ -73,6 +73,22 @@ def test_a_policy_for_a_queue_that_exists(definition, backlog, expected):
     assert planned(cluster(policies=[policy(definition)]), running, backlog) == expected
 
 
+@pytest.mark.parametrize(
+    ("policies", "expected"),
+    [
+        ([policy({"max-length": 4, "queue-mode": "lazy"})], REFUSED),
+        ([policy({"max-length": 4}) | {"apply-to": "classic_queues"}], REFUSED),
+        ([policy({"max-length": 5, "queue-mode": "lazy"})], ASKS),
+        ([policy({"max-length": 5}), policy({"queue-mode": "lazy"}, "low", -1)], ASKS),
+    ],
+)
+def test_a_policy_for_classic_queues_may_reach_a_quorum_queue_where_that_is_the_default(policies, expected):
+    vhosts = [{"name": "/fog", "default_queue_type": "quorum"}]
+    running = cluster(vhosts=vhosts, queues=[queue("a"), queue("other")])
+
+    assert planned(cluster(vhosts=vhosts, policies=policies), running, WaitingMessages(5, 50, 1)) == expected
+
+
 def test_a_policy_that_applies_in_place_of_a_refused_one_is_judged_too():
     saved = cluster(policies=[policy({"max-length": 1}, "high", 1), policy({"max-length": 2}, "low")])
 
