@@ -235,6 +235,12 @@ def test_no_rule_pauses_for_an_action_that_could_not_work_yet(seed: int) -> None
     assert not result.failure, result
 
 
+def test_a_pause_outlasts_the_inspections_that_run_in_it() -> None:
+    result = run_seed(5656271)
+
+    assert not result.failure, result
+
+
 def test_an_old_copy_does_not_vote_while_the_member_that_missed_its_last_run_is_down() -> None:
     result = run_seed(5654543)
 

@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from rmqcluster.cluster.core.model import Purpose, Stage
 from rmqcluster.cluster.core.operations import Operation, OperationKind
 
+INSPECTION = "look"  # what a member is `busy` with while it carries out `Inspect`
+
 
 @dataclass(frozen=True, slots=True)
 class ClaimFounding:

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from rmqcluster.cluster.core import evidence
+from rmqcluster.cluster.core.actions import INSPECTION
 from rmqcluster.cluster.core.backoff import FREE_TRIES, IneffectiveAction, RuleStreak, essence
 from rmqcluster.cluster.core.model import Decision, Observation
 from rmqcluster.cluster.rules.engine import Rule, cause_of, circumstances
@@ -50,6 +51,8 @@ def _next(streak: RuleStreak | None, rule: Rule, o: Observation, decision: Decis
         return _seen_again(streak, rule, o)
     if rule.cause is not None:
         return streak if rule.cause(o) in (None, streak.cause) else None
+    if streak.pause_seconds and o.busy == INSPECTION:
+        return streak  # Inspections run during the pause, and many rules match only while the member is idle.
     # While an earlier rule acts, this one is not asked, so it is unknown whether its cause remains.
     return streak if decision.rule < rule.number and decision.actions else None
 

@@ -322,7 +322,7 @@ class Executor:
             self._memory.queues = as_found(report) if observation.disk.adopting else report
             self._memory.queues_at = asked_at
 
-        self._long("look", inspect, decision, quiet=True)
+        self._long(actions.INSPECTION, inspect, decision, quiet=True)
 
     def _inspect_founding(self, act: actions.InspectFounding, observation: Observation, decision: Decision) -> None:
         """Ask the founding broker whether it holds accounts, vhosts or queues that no founding creates."""

@@ -103,6 +103,17 @@ def test_it_is_named_until_its_cause_is_known_to_be_gone():
     assert supervisor.memory.streaks == {}
 
 
+def test_an_inspection_does_not_end_the_pause_of_a_rule_that_needs_an_idle_member():
+    supervisor = Supervisor()
+    o = under_way(OperationKind.JOIN, C, record={"ready": True, "grower": A})
+    supervisor.exhaust(o, 708)
+
+    supervisor.tick(o.but(busy=act.INSPECTION), after=0.1)
+    assert 708 in supervisor.tick(o, after=0.1).paused
+    supervisor.tick(holder())
+    assert supervisor.memory.streaks == {}
+
+
 @pytest.mark.parametrize(
     ("o", "number"),
     [(unprovisioned(), 860), (holder(master=None), 850), (c_silent(), 830), (holder().but(queues=SHORT), 878)],
