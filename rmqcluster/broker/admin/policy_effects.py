@@ -94,7 +94,7 @@ class PolicyChange:
         return self.section, self.row.get("vhost", ""), self.row.get("name", "")
 
 
-def as_classic(queues: Iterable[Row], policies: Iterable[Row], version: str) -> list[Row]:
+def as_classic(queues: Iterable[Row], policies: Iterable[Row], version: str) -> list[dict[str, Any]]:
     """Return the quorum queues as classic ones, in the vhosts where one of these policies is only for classic queues.
 
     The members pass such a policy on to the quorum queues whose clients named no type.
