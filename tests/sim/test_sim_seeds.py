@@ -241,6 +241,12 @@ def test_a_pause_outlasts_the_inspections_that_run_in_it() -> None:
     assert not result.failure, result
 
 
+def test_a_late_join_by_command_is_not_taken_for_a_stray_boot() -> None:
+    result = run_seed(5657471)
+
+    assert not result.failure, result
+
+
 def test_an_old_copy_does_not_vote_while_the_member_that_missed_its_last_run_is_down() -> None:
     result = run_seed(5654543)
 

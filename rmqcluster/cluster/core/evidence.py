@@ -530,7 +530,7 @@ def _past_discovery_since(o: Observation) -> float | None:
     has answered under the target's name. A broker that is to join by command creates data of its own before it joins.
     """
     if o.broker.phase is BrokerPhase.READY or o.broker.purpose is Purpose.DATA or o.broker.was_ready:
-        return o.broker.since
+        return max(o.broker.since, o.joined_at)
     if o.has_data_since is None or o.policy.join is JoinMode.RABBITMQCTL:
         return None
     return max(o.broker.since, o.has_data_since)

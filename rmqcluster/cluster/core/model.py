@@ -366,6 +366,7 @@ class Observation(_Answered):
     was_registered: bool = False  # our last write to Redis included a heartbeat
     founding: Founding = field(default_factory=Founding)
     strayed: bool = False  # the broker was seen outside the cluster that it was to join (`evidence.strayed`)
+    joined_at: float = 0.0  # when a join by command last ended; 0 if never
     lease_since: float | None = None  # this instance holds the lease
     roll_calls: int = 0  # how many roll calls have begun in quick succession
     suspects: frozenset[str] = frozenset()  # the suspects that were already reported

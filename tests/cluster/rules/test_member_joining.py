@@ -159,6 +159,14 @@ def test_590_kills_whom_its_target_never_listed() -> None:
     fires(595, joiner(READY, broker=booted, view=TOGETHER, store=replace(unaware, at=NOW - 1.0)))
 
 
+def test_590_counts_from_a_join_by_command_that_came_long_after_the_boot():
+    unaware = committed(member(B, {B, C}), member(C, {B, C}))
+    late = joiner(READY, broker=broker(READY, Purpose.JOIN, since=NOW - 100.0), view=TOGETHER, store=unaware)
+
+    fires(595, late.but(joined_at=NOW - 49.0))
+    fires(590, late.but(joined_at=NOW - 50.0), act.KillBroker)
+
+
 def test_590_not_while_a_join_by_command_is_under_way() -> None:
     """590: while rabbitmqctl joins, the target does not list the joiner yet and the broker is not heard: it is left."""
     long_ago = replace(broker(READY, Purpose.JOIN), since=NOW - 60.0)
