@@ -226,8 +226,13 @@ def test_a_clock_that_is_set_back_does_not_return_a_dead_members_expired_announc
 
 @pytest.mark.parametrize(
     "seed",
-    [5651440, 5652798, 5652988],
-    ids=["offers on one stale reading", "a hung disk under a predecessor's name", "a frozen member lacks replicas"],
+    [5651440, 5652798, 5652988, 5659639],
+    ids=[
+        "offers on one stale reading",
+        "a hung disk under a predecessor's name",
+        "a frozen member lacks replicas",
+        "a twin announces that the master is down",
+    ],
 )
 def test_no_rule_pauses_for_an_action_that_could_not_work_yet(seed: int) -> None:
     result = run_seed(seed)

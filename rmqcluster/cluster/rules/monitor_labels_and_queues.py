@@ -95,7 +95,12 @@ def master_vacant(o: Observation) -> bool:
     announced = reading.announcements.get(master or "")
     is_unavailable = announced is not None and (announced.broker is BrokerPhase.DOWN or announced.drained)
     is_vacant = master is None or master not in reading.members or is_unavailable or missed_by_all(o, master)
-    return is_vacant and bool(candidates(o))
+    return is_vacant and bool(_successors(o))
+
+
+def _successors(o: Observation) -> list[str]:
+    """Return the candidates other than the present master, sorted by name."""
+    return [node for node in candidates(o) if node != store(o).master]
 
 
 def must_provision(o: Observation) -> bool:
@@ -259,7 +264,7 @@ def report_suspect(o: Observation) -> Outcome:
 
 def elect(o: Observation) -> Outcome:
     """Make the first candidate by name the master."""
-    new_master = candidates(o)[0]
+    new_master = _successors(o)[0]
     old_master = store(o).master
     reason = f"master {new_master} (was {old_master})" if old_master else f"master {new_master}"
     return Outcome((SetMaster(new_master, old_master, lease_epoch(o), reason),), reason)

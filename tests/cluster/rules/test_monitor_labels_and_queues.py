@@ -106,6 +106,13 @@ def test_850_elects_a_proven_member(announced: tuple[Any, ...]) -> None:
     assert fires(850, o, act.SetMaster).actions[0].node == A  # type: ignore[attr-defined]
 
 
+def test_850_does_not_replace_a_master_by_itself():
+    twin = member(A, broker=BrokerPhase.DOWN)
+    o = holder(announced=(twin, member(B), member(C)), master=A)
+
+    assert fires(850, o, act.SetMaster).actions[0].node == B
+
+
 def test_850_elects_nobody_whom_it_does_not_see() -> None:
     """850: a candidate's broker has to run as my broker sees it."""
     o = holder(View(ALL, frozenset({B, C})), master=None)
