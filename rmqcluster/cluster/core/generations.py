@@ -150,14 +150,14 @@ def only_redis_objects(o: Observation) -> bool:
     But a member's records lag behind its broker while its supervisor stalls. So if the current disks are a majority,
     they have to serve first: their queues then elect leaders without this disk's vote.
     """
-    if o.store is None or not _is_behind_redis(o, o.me):
+    if o.store is None or not _is_behind_redis(o, o.me) or all_restored(o):
         return False
     witnesses = remembered(o, o.me).keys() - {o.me}
     member_count = _members(o)
     current = {node for node in witnesses if not _is_behind_redis(o, node)}
     if len(current) > member_count // 2:
         return len(current & o.store.heartbeats.keys()) <= member_count // 2
-    return len(current) < member_count - member_count // 2 and len(witnesses) < member_count - 1 and not all_restored(o)
+    return len(current) < member_count - member_count // 2 and len(witnesses) < member_count - 1
 
 
 def memory(o: Observation) -> tuple[tuple[str, int], ...]:
