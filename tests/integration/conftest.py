@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 import pytest
 
 from rmqcluster.client.servers import Servers
+from tests.integration.quorum_site import Site, new_site
 from tests.support.clusters.cluster import Cluster
 from tests.support.clusters.shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
@@ -37,6 +38,22 @@ def make_cluster() -> Iterator[Make]:
 def formed(request: pytest.FixtureRequest) -> Cluster:
     """Three members, shared by all tests: each leaves them as it found them."""
     return shared(request, Cluster.formed, pytest.Session)
+
+
+@pytest.fixture
+def site(formed: Cluster) -> Iterator[Site]:
+    """A vhost of `formed` whose default is quorum."""
+    formed.heal()
+    with new_site(formed) as made:
+        yield made
+
+
+@pytest.fixture
+def adapting_site(site: Site) -> Site:
+    """Like `site`, on a RabbitMQ whose quorum queues can stand in for priority queues and delay queues."""
+    if site.is_older("4.3"):
+        pytest.skip("this needs RabbitMQ 4.3")
+    return site
 
 
 @pytest.fixture

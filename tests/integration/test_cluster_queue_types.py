@@ -7,14 +7,16 @@ import pika
 import pytest
 from pika.exceptions import ChannelClosedByBroker
 
+from rmqcluster.cluster.core.versions import is_older
 from rmqcluster.deploy.demo import setups
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 VHOST = "types"
 NEIGHBOUR = "types_eu"
+CLASSIC_BEFORE_4_3 = {"expiring": {"x-expires": 600_000}, "few priorities": {"x-max-priority": 27}}
+CLASSIC_FROM_4_3 = {"bytes": {"x-max-length-bytes": 1000}}
 SPECIAL = {
-    "expiring": {"x-expires": 600_000},
-    "priority": {"x-max-priority": 5},
+    "priority": {"x-max-priority": 28},
     "lazy": {"x-queue-mode": "lazy"},
     "versioned": {"x-queue-version": 2},
     "overflowing": {"x-max-length": 5, "x-overflow": "reject-publish-dlx"},
@@ -22,6 +24,8 @@ SPECIAL = {
 ORDINARY = {
     "plain": {},
     "limited": {"x-max-length": 5, "x-overflow": "reject-publish", "x-message-ttl": 60_000, "x-unknown": "yes"},
+    "refusing bytes": {"x-max-length-bytes": 1000, "x-overflow": "reject-publish"},
+    "dead letters": {"x-dead-letter-exchange": "dead"},
     "meant as quorum": {"x-expires": 600_000, "x-delivery-limit": 3},
     "named quorum": {"x-expires": 600_000, "x-queue-type": "quorum"},
 }
@@ -57,7 +61,7 @@ def types_in(cluster, vhost=VHOST):
 
 def test_a_declaration_without_a_type_gets_one_that_works_through_every_member(safe):
     with channel_of(safe) as first, channel_of(safe, 2) as second, channel_of(safe, 3) as third:
-        for name, arguments in (SPECIAL | ORDINARY).items():
+        for name, arguments in (SPECIAL | ORDINARY | CLASSIC_BEFORE_4_3 | CLASSIC_FROM_4_3).items():
             for channel in (first, second, third):
                 channel.queue_declare(name, durable=True, arguments=arguments)
         for name in ("classic", "stream"):
@@ -70,6 +74,9 @@ def test_a_declaration_without_a_type_gets_one_that_works_through_every_member(s
         first.queue_declare("auto-delete", durable=True, auto_delete=True)
         classic = [*SPECIAL, "classic", generated, "transient", "exclusive", "auto-delete"]
         expected = dict.fromkeys(classic, "classic") | dict.fromkeys(ORDINARY, "quorum") | {"stream": "stream"}
+        is_old = is_older(safe.api(1, "/api/overview")[1]["rabbitmq_version"], "4.3")
+        expected |= dict.fromkeys(CLASSIC_BEFORE_4_3, "classic" if is_old else "quorum")
+        expected |= dict.fromkeys(CLASSIC_FROM_4_3, "quorum" if is_old else "classic")
         assert types_in(safe) == expected
         with pytest.raises(ChannelClosedByBroker, match="inequivalent arg 'x-queue-type'"):
             first.queue_declare("classic", durable=True, arguments={"x-queue-type": "quorum"})
@@ -139,12 +146,15 @@ def test_types_are_chosen_beside_sharding_after_a_restart_and_within_the_memory(
     with channel_of(alone) as channel:
         for number in range(100):
             channel.queue_declare(f"many.{number}", durable=True)
+            if number == 80:
+                channel.queue_declare("expiring", durable=True, arguments=CLASSIC_BEFORE_4_3["expiring"])
     alone.ctl(1, "set_vm_memory_high_watermark", "0.6")
     with channel_of(alone) as channel:
         channel.queue_declare("many.99", durable=True)
         channel.queue_declare("later", durable=True)
     types = types_in(alone)
     assert (types["many.0"], types["many.99"], types["later"]) == ("quorum", "classic", "quorum")
+    assert (types["expiring"], types["many.81"]) == ("classic", "quorum")
     await_warning(alone, "classic, because no more quorum queues fitted")
 
     alone.ctl(1, "eval", "code:delete(rmqcluster_prefetch).")

@@ -3,19 +3,15 @@
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
 
-import pika
 import pytest
 from pika.exceptions import ChannelClosedByBroker, NackError
 
-from rmqcluster.base.config.settings import Secret
-from rmqcluster.broker.http import ManagementClient, api_path
-from rmqcluster.cluster.core.versions import is_older
+from rmqcluster.broker.http import api_path
+from tests.integration.quorum_site import VHOST
 from tests.support.clusters.cluster import await_ready, drain, get_message
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
-VHOST = "untyped"
 QUORUM = {"x-queue-type": "quorum"}
 LIMITED = {"x-max-length": 10, "x-overflow": "reject-publish"}
 DEAD_LETTERS = {"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}
@@ -34,65 +30,6 @@ LAST_USE = f"""
     {{ok, {{_, Fields}}, _}} = ra:local_query(amqqueue:get_pid(Queue), {{erlang, tuple_to_list, []}}),
     lists:max(lists:filter(fun erlang:is_integer/1, Fields)).
 """
-
-
-class Site:
-    """A vhost whose default is quorum, and an application's connections to it."""
-
-    def __init__(self, cluster, connections):
-        self.cluster, self._connections = cluster, connections
-        port = cluster.demo.node(1).management_port
-        self.api = ManagementClient(f"127.0.0.1:{port}", "admin", Secret(cluster.secret("admin")))
-
-    @contextmanager
-    def connection(self, turn=0):
-        """Connect to the members in turn."""
-        member = self.cluster.demo.nodes[turn % len(self.cluster.numbers)]
-        login = pika.PlainCredentials("app1", self.cluster.secret("application"))
-        address = pika.ConnectionParameters("127.0.0.1", member.amqp_port, VHOST, login, heartbeat=0)
-        with pika.BlockingConnection(address) as connection:
-            yield connection
-
-    def channel(self, turn=0, confirms=True):
-        channel = self._connections.enter_context(self.connection(turn)).channel()
-        if confirms:
-            channel.confirm_delivery()
-        return channel
-
-    def set_policy(self, name, pattern, definition, scope="queues", priority=0, kind="policies"):
-        row = {"pattern": pattern, "apply-to": scope, "priority": priority, "definition": definition}
-        self.api.send("PUT", api_path(kind, VHOST, name), row)
-
-    def policies(self):
-        return {row["name"]: row for row in self.api.get(api_path("policies", VHOST))}
-
-    def queues(self):
-        return {row["name"]: row for row in self.api.get(api_path("queues", VHOST) + "?disable_stats=true")}
-
-    def types(self):
-        return {name: row["type"] for name, row in self.queues().items()}
-
-    def await_settings(self, wanted):
-        """Wait until their policies give these queues these settings, apart from a delivery limit."""
-
-        def settings():
-            queues, policies = self.queues(), self.policies()
-            found = {name: policies.get(queues[name].get("policy"), {}).get("definition", {}) for name in wanted}
-            return {name: {key: keys[key] for key in keys.keys() - {"delivery-limit"}} for name, keys in found.items()}
-
-        wait_until(lambda: settings() == wanted, PATIENCE_SECONDS, f"the settings are {wanted}")
-
-
-@pytest.fixture
-def site(formed):
-    formed.heal()
-    with ExitStack() as connections:
-        made = Site(formed, connections)
-        made.api.send("PUT", api_path("vhosts", VHOST), {"default_queue_type": "quorum"})
-        rights = dict.fromkeys(("configure", "write", "read"), ".*")
-        made.api.send("PUT", api_path("permissions", VHOST, "app1"), rights)
-        yield made
-    made.api.send("DELETE", api_path("vhosts", VHOST))
 
 
 def test_clients_that_declare_a_new_queue_at_once_lose_no_message(site):
@@ -289,7 +226,7 @@ def test_a_queue_keeps_its_derived_policy_when_it_gets_other_arguments(site):
     ["own 2, global 15", "own 2, global 0", "global 15, own 2, consume, global 0", "global 3, consume, own 2"],
 )
 def test_a_consumer_with_two_prefetches_holds_what_it_holds_where_classic_is_the_default(site, program):
-    if "consume" in program and is_older(site.api.get("/api/overview")["rabbitmq_version"], "4.0"):
+    if "consume" in program and site.is_older("4.0"):
         pytest.skip("on this RabbitMQ, a running consumer keeps its prefetch")
 
     def run(queue):

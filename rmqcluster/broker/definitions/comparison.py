@@ -24,8 +24,9 @@ from rmqcluster.broker.definitions.applied import PASSWORD_DIGEST
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE
 from rmqcluster.broker.definitions.leftovers import TAG
 from rmqcluster.broker.definitions.live import Live
+from rmqcluster.broker.definitions.own_arguments import without_own
 from rmqcluster.broker.definitions.rows import SEALED, Row
-from rmqcluster.broker.definitions.translation import needs_classic, quorum_arguments
+from rmqcluster.broker.definitions.translation import quorum_arguments, with_chosen_type
 from rmqcluster.broker.definitions.wanted_rows import (
     CLUSTER_NAME,
     DEFAULT_TYPE,
@@ -282,8 +283,7 @@ class _Comparison:
             return replace(add, row=_vhost_row(row, {}, QUORUM if is_quorum else None))
         arguments = row.get("arguments") or {}
         if section == "queues" and TYPE not in arguments and not row.get("auto_delete") and self._gets_quorum(row):
-            typed = {**arguments, TYPE: CLASSIC} if needs_classic(arguments) else quorum_arguments(arguments)
-            return replace(add, row={**row, "arguments": typed})
+            return replace(add, row={**row, "arguments": with_chosen_type(arguments, self._live.version)})
         return add
 
     def _comes_with_topology(self, add: RowDifference) -> bool:
@@ -386,8 +386,8 @@ def _queue_difference(template: RowDifference, live_row: Row) -> RowDifference |
 
     A wanted row that names no type accepts the type that the queue has.
     """
-    wanted = dict(template.row.get("arguments") or {})
-    present = dict(live_row.get("arguments") or {})
+    wanted = without_own(template.row.get("arguments") or {})
+    present = without_own(live_row.get("arguments") or {})
     kind = wanted.setdefault(TYPE, live_row["type"])
     present_kind = live_row["type"]
     present[TYPE] = present_kind

@@ -12,6 +12,7 @@ from typing import Any
 
 from rmqcluster.base.text import printable
 from rmqcluster.broker.definitions.leftovers import TAG
+from rmqcluster.broker.definitions.own_arguments import without_own
 from rmqcluster.broker.definitions.reading import identity
 
 Row = Mapping[str, Any]
@@ -62,6 +63,8 @@ def essence(section: str, row: Row) -> dict[str, Any]:
             "tags": sorted(tags(fields)),
             "default_queue_type": default,
         }
+    if section == "queues" and isinstance(row.get("arguments"), dict):
+        row = {**row, "arguments": without_own(row["arguments"])}
     return _normalized_fields({"apply-to": "all", **row}, *_COMPARED.get(section, ()))
 
 

@@ -6,7 +6,8 @@ the classic queue's, `policy` is its effective policy's definition, and `version
 
 from collections.abc import Iterator
 
-from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, Concern, ConcernKind, Row
+from rmqcluster.broker.definitions import own_arguments
+from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.cluster.core.versions import CONVERSIONS, is_older
 
 OLDEST = CONVERSIONS.since  # the oldest RabbitMQ that can convert
@@ -19,10 +20,10 @@ QUORUM_ARGUMENTS = (
     *("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size"),
     *("x-max-in-memory-length", "x-max-in-memory-bytes"),
 )
+# The members make up for these differences where quorum is the default type.
+ADAPTED = (ConcernKind.GLOBAL_QOS, ConcernKind.CONDITIONAL_DELETE, ConcernKind.EXCLUSIVE_CONSUMER, ConcernKind.EXPIRES)
 _RESERVED_PREFIXES = ("amq.", "mqtt-subscription-", "sharding: ")  # of the names that RabbitMQ and its plugins choose
-_NO_ROOM = "x-rmqcluster-no-room"  # marks a queue that became classic for lack of memory
 _EXPIRY = "declaring it again no longer postpones its expiry, which deletes it with its messages"
-_PRIORITY_MAX = 31  # the highest priority of a quorum queue, from RabbitMQ 4.3 on
 
 
 def quorum_arguments(arguments: Row) -> dict[str, object]:
@@ -30,27 +31,33 @@ def quorum_arguments(arguments: Row) -> dict[str, object]:
 
     All that it accepts are kept, even unknown ones, because clients' declarations have to match them.
     """
-    new_arguments = {key: value for key, value in arguments.items() if key not in (*CLASSIC_ARGUMENTS, _NO_ROOM)}
+    declared = own_arguments.without_own(arguments)
+    new_arguments = {key: value for key, value in declared.items() if key not in CLASSIC_ARGUMENTS}
     if new_arguments.get("x-overflow") == REJECT_DLX:  # A quorum queue would treat it as drop-head.
         new_arguments["x-overflow"] = REJECT
     return new_arguments | {TYPE: QUORUM}
 
 
-def needs_classic(arguments: Row) -> bool:
-    """Tell whether a new queue with these arguments and no type has to be classic, although quorum is the default.
+def with_chosen_type(arguments: Row, version: str) -> dict[str, object]:
+    """Return the arguments with which a queue is created that names no type, where quorum is the default.
 
     This is the rule for defined queues. `erlang/queue_types/` has it for those that clients declare.
     """
     if not arguments.keys().isdisjoint(QUORUM_ARGUMENTS):
-        return False
-    has_classic_argument = not arguments.keys().isdisjoint((*CLASSIC_ARGUMENTS, "x-expires"))
-    return has_classic_argument or arguments.get("x-overflow") == REJECT_DLX
+        return quorum_arguments(arguments)
+    special_keys = arguments.keys() & {*CLASSIC_ARGUMENTS, "x-expires"}
+    adapted_keys = {"x-expires", "x-max-priority"} if own_arguments.has_fitting_priorities(arguments) else {"x-expires"}
+    overflow = arguments.get("x-overflow")
+    drops_sooner = "x-max-length-bytes" in arguments and overflow != REJECT and counts_properties(version)
+    if special_keys - (set() if is_older(version, "4.3.0") else adapted_keys) or overflow == REJECT_DLX or drops_sooner:
+        return {**arguments, TYPE: CLASSIC}
+    return quorum_arguments(arguments) | (own_arguments.of_untyped(arguments) if special_keys else {})
 
 
 def stays_classic(name: str, arguments: Row, version: str) -> bool:
     """Tell whether `convert --all` leaves this queue classic: it would lose a feature, or RabbitMQ declares it."""
     is_reserved = name.startswith(_RESERVED_PREFIXES) or "x-internal-purpose" in arguments
-    return is_reserved or any(lost_features(arguments, {}, version))
+    return is_reserved or any(lost_features(arguments, {}, version, QUORUM))
 
 
 def setting(arguments: Row, policy: Row, key: str) -> object:
@@ -63,8 +70,11 @@ def limit(arguments: Row, policy: Row, key: str) -> int | None:
     return min((value for value in (arguments.get(f"x-{key}"), policy.get(key)) if type(value) is int), default=None)
 
 
-def lost_features(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
-    """Yield the features of this queue that an application may rely on, and that a quorum queue lacks."""
+def lost_features(arguments: Row, policy: Row, version: str, default: str) -> Iterator[Concern]:
+    """Yield the features of this queue that an application may rely on, and that a quorum queue lacks.
+
+    `default` is the vhost's default queue type. The members adapt declarations only where that is quorum.
+    """
     max_priority = arguments.get("x-max-priority")
     if isinstance(max_priority, int) and max_priority > 0:
         if is_older(version, "4.0.0"):
@@ -72,20 +82,18 @@ def lost_features(arguments: Row, policy: Row, version: str) -> Iterator[Concern
         elif is_older(version, "4.3.0"):
             text = "a quorum queue has two priorities before RabbitMQ 4.3: 0 to 4 and above 4, served 1:2"
             yield Concern(ConcernKind.PRIORITIES, text)
-        elif max_priority > _PRIORITY_MAX:
-            yield Concern(ConcernKind.PRIORITIES, f"a quorum queue treats priorities above {_PRIORITY_MAX} alike")
+        elif max_priority > own_arguments.PRIORITY_MAX:
+            text = f"a quorum queue treats priorities above {own_arguments.PRIORITY_MAX} alike"
+            yield Concern(ConcernKind.PRIORITIES, text)
     if setting(arguments, policy, "overflow") == REJECT_DLX:
         text = f"a quorum queue has no {REJECT_DLX}: when full, it rejects a message without dead-lettering it"
         yield Concern(ConcernKind.OVERFLOW, text)
-    if "x-expires" in arguments:
+    if "x-expires" in arguments and (default != QUORUM or is_older(version, "4.3.0")):
         yield Concern(ConcernKind.EXPIRES, _EXPIRY, "only consuming does")
 
 
 def differences(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
     """Yield what a quorum queue does differently with this queue's settings, at little risk."""
-    if arguments.get("x-max-priority") and not is_older(version, "4.3.0"):
-        text = "priorities are no longer capped at x-max-priority, and a message without one counts as 4, not 0"
-        yield Concern(ConcernKind.PRIORITIES, text)
     if setting(arguments, policy, "queue-mode") == "lazy":
         yield Concern(ConcernKind.LAZY, "lazy mode is dropped: a quorum queue keeps its messages on disk anyway")
     if limit(arguments, policy, "max-length-bytes") is not None and counts_properties(version):
@@ -118,9 +126,8 @@ def observed(arguments: Row, policy: Row, version: str) -> Iterator[Concern]:
     else:
         text = "a message that stays unacknowledged for too long is taken back"
         yield Concern(ConcernKind.CONSUMER_TIMEOUT, text, "the policy key consumer-timeout sets how long")
-    if not arguments.get("x-max-priority") and not is_older(version, "4.0.0"):
-        overtaking_priority = "above 4" if is_older(version, "4.3.0") else "higher (none counts as 4)"
-        text = f"priorities are no longer ignored: a message overtakes others if its priority is {overtaking_priority}"
+    if not arguments.get("x-max-priority") and not is_older(version, "4.0.0") and is_older(version, "4.3.0"):
+        text = "priorities are no longer ignored: a message overtakes others if its priority is above 4"
         yield Concern(ConcernKind.PRIORITIES, text)
     if not is_older(version, "4.4.0"):
         yield Concern(ConcernKind.DELAY, "a message with the header x-opt-delivery-time is held back until that time")

@@ -26,7 +26,7 @@ from rmqcluster.broker.definitions.conversion import (
 from rmqcluster.broker.definitions.exchange_types import unknown_plugins
 from rmqcluster.broker.definitions.policy_resolver import merged
 from rmqcluster.broker.definitions.support import MIRRORING
-from rmqcluster.broker.definitions.translation import observed, quorum_arguments
+from rmqcluster.broker.definitions.translation import ADAPTED, observed, quorum_arguments
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.room import MOVER_MARGIN_BYTES, RESERVE, UNKNOWN_DISK_REMEDY
@@ -260,7 +260,7 @@ class _VhostPlanner:
                 *queues.locked_out(queue, self._default),
             ]
             convert_command = Command.naming("convert", name, vhost=self._vhost.name)
-            losses = queues.losses(queue, policy, self._version)
+            losses = queues.losses(queue, policy, self._version, self._default)
             reasons = reasons or [replace(loss, fix=f"to accept that: {convert_command}") for loss in losses]
             if not reasons:
                 self._convert(queue, arguments)
@@ -313,7 +313,7 @@ class _VhostPlanner:
             yield Concern(ConcernKind.PLUGIN, problem, "check that it works with quorum queues")
         if queue["type"] != arguments[TYPE]:
             for change in observed({**queue["arguments"], **arguments}, policy, self._version):
-                if not (self._adapts_clients and change.kind is ConcernKind.GLOBAL_QOS):
+                if not (self._adapts_clients and change.kind in ADAPTED):
                     yield change
 
     def _queue_limits(self) -> Iterator[Concern]:

@@ -122,13 +122,14 @@ def locked_out(queue: Row, default: str) -> Iterator[Concern]:
         yield Concern(ConcernKind.REDECLARATION, problem, fix)
 
 
-def losses(queue: Row, policy: Row, version: str) -> Iterator[Concern]:
+def losses(queue: Row, policy: Row, version: str, default: str) -> Iterator[Concern]:
     """Yield the features that a classic queue would lose as a quorum queue.
 
-    A queue that would lose any is converted only if the operator names it.
+    A queue that would lose any is converted only if the operator names it. `default` is the vhost's default
+    queue type after the conversion.
     """
-    yield from translation.lost_features(queue["arguments"], policy, version)
-    if queue.get("exclusive_consumer"):
+    yield from translation.lost_features(queue["arguments"], policy, version, default)
+    if queue.get("exclusive_consumer") and default != QUORUM:
         problem = "it has an exclusive consumer, and a quorum queue lets others consume beside that"
         yield Concern(ConcernKind.EXCLUSIVE_CONSUMER, problem, "x-single-active-consumer does the same job")
     if queue["name"].startswith("mqtt-subscription-"):
@@ -142,7 +143,7 @@ def caveats(queue: Row, arguments: Row, policy: Row, version: str, default: str)
     """
     old_arguments = queue["arguments"]
     if queue["type"] != arguments[TYPE]:
-        yield from losses(queue, policy, version)
+        yield from losses(queue, policy, version, default)
         yield from translation.differences(old_arguments, policy, version)
     is_relaxed = queue["type"] == CLASSIC and arguments[TYPE] == QUORUM and default != QUORUM
     changed_keys = {

@@ -14,7 +14,7 @@ from functools import cache
 
 from rmqcluster.base.commands import Command
 from rmqcluster.base.text import listed
-from rmqcluster.broker.definitions import translation
+from rmqcluster.broker.definitions import own_arguments, translation
 from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Concern, ConcernKind, Row
 from rmqcluster.broker.definitions.policy_resolver import merged
 from rmqcluster.broker.definitions.rows import in_words
@@ -203,6 +203,7 @@ class VhostQueues:
             arguments = translation.quorum_arguments(arguments)
             caveats += conversion_queues.caveats(queue, arguments, policy, version, self._default)
             caveats += translation.observed(queue["arguments"], policy, version)
+            arguments |= own_arguments.of_untyped(queue["arguments"])
         if refused_keys := self._target.refused_arguments(arguments):
             arguments = {key: value for key, value in arguments.items() if key not in refused_keys}
             problem = f"RabbitMQ {version} refuses {', '.join(refused_keys)}"
@@ -240,7 +241,7 @@ class VhostQueues:
             empty_queue = {**queue, "messages": 0, "bytes": 0}
             arguments = translation.quorum_arguments(queue["arguments"])
             convert_command = Command.naming("convert", name, vhost=self._vhost)
-            losses = conversion_queues.losses(queue, policy, version)
+            losses = conversion_queues.losses(queue, policy, version, self._default)
             reasons = [
                 *conversion_queues.refusals(empty_queue, arguments, policy, version),
                 *conversion_queues.locked_out(queue, self._default),

@@ -14,6 +14,7 @@ from itertools import product
 from typing import Any
 
 from rmqcluster.base.text import printable
+from rmqcluster.broker.definitions.own_arguments import max_priority, without_own
 from rmqcluster.broker.definitions.policy_resolver import possible_definitions
 from rmqcluster.cluster.core.versions import is_older
 
@@ -123,6 +124,7 @@ def queue_traits(queue: Row, policies: Sequence[Sequence[Row]], version: str) ->
     values = [[]] * len(keys) if queue["type"] == "stream" else possible_values(queue, policies, version, keys)
     ttls, expiries, exchanges, routing_keys = values
     arguments = queue.get("arguments") or {}
+    unknown_keys = without_own(arguments).keys() - _KNOWN_ARGUMENTS
     return QueueTraits(
         printable(queue["name"]),
         queue["type"],
@@ -131,10 +133,10 @@ def queue_traits(queue: Row, policies: Sequence[Sequence[Row]], version: str) ->
         expires_seconds=min(expiries, default=math.inf) / 1000,
         dead_letter_exchanges=frozenset(map(str, exchanges)),
         dead_letter_keys=frozenset(map(str, routing_keys)),
-        priorities=arguments.get("x-max-priority", 0),
+        priorities=max_priority(arguments),
         is_durable=queue.get("durable", True),
         auto_delete=queue.get("auto_delete", False),
-        unknown_arguments=tuple(sorted(key for key in arguments.keys() - _KNOWN_ARGUMENTS if key.startswith("x-"))),
+        unknown_arguments=tuple(sorted(key for key in unknown_keys if key.startswith("x-"))),
     )
 
 

@@ -21,7 +21,8 @@ write(Q, Records, #{<<"grace_ms">> := GraceMs, <<"had_consumers">> := HadConsume
     IsDelay = not HadConsumers andalso rmqcluster_backup_writer:dead_letters(Q),
     Ttl = rmqcluster_backup_writer:setting(<<"message-ttl">>, Q),
     Least = case IsDelay of true -> 0; false -> GraceMs end,
-    Messages = [with_ttl(rmqcluster_backup_records:message(Record, Name), Ttl, Least) || Record <- Records],
+    Messages = [with_ttl(rmqcluster_priorities:ranked(rmqcluster_backup_records:message(Record, Name), [Q]), Ttl, Least)
+                || Record <- Records],
     First = case get({sequence, Name}) of undefined -> 1; Next -> Next end,
     put({sequence, Name}, First + length(Messages)),
     Config = case lists:all(fun({Needed, _}) -> Needed =:= Ttl end, Messages) of

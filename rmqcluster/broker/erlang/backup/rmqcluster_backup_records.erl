@@ -16,7 +16,8 @@ headers_field() -> 4.
 expiration_field() -> 9.
 
 %% Returns the record of a queue's message. One from AMQP 1.0 stays in that protocol. All others are in AMQP 0-9-1.
-of_message(Message) ->
+of_message(Stored) ->
+    Message = rmqcluster_priorities:as_published(Stored),
     case mc:routing_keys(Message) of
         [Key | _] when byte_size(Key) > 255 -> record(6, [<<(byte_size(Key)):32>>, Key, of_message(Message, <<>>)]);
         [Key | _] -> of_message(Message, Key)

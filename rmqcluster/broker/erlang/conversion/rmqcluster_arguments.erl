@@ -7,11 +7,27 @@
 
 %% Adds the encoded table to an entry that is about to be written to the journal.
 with_table(#{<<"vhost">> := VHost, <<"name">> := Name, <<"arguments">> := Wanted} = Entry) ->
-    OldFields = [Field || Q <- rmqcluster_queues:lookup(rabbit_misc:r(VHost, queue, Name)),
-        Field <- amqqueue:get_arguments(Q)],
+    Old = rmqcluster_queues:lookup(rabbit_misc:r(VHost, queue, Name)),
+    OldFields = lists:flatmap(fun amqqueue:get_arguments/1, Old),
     Kept = [Field || {Key, _, _} = Field <- OldFields, as_json([Field]) == maps:with([Key], Wanted)],
-    Changed = rabbit_misc:to_amqp_table(maps:without([Key || {Key, _, _} <- Kept], Wanted)),
-    Entry#{<<"table">> => base64:encode(rabbit_binary_generator:generate_table(Kept ++ Changed))}.
+    Declared = Kept ++ rabbit_misc:to_amqp_table(maps:without([Key || {Key, _, _} <- Kept], Wanted)),
+    Table = case {Old, Wanted} of
+        {[Q], #{<<"x-queue-type">> := <<"quorum">>}} -> with_own(Q, Declared);
+        _ -> Declared
+    end,
+    Entry#{<<"table">> => base64:encode(rabbit_binary_generator:generate_table(Table))}.
+
+%% Adds the arguments with which a quorum queue goes on acting like the old one (shared/rmqcluster_untyped.erl).
+with_own(Old, Declared) ->
+    Maximum = [Field || {<<"x-max-priority">>, _, _} = Field <- amqqueue:get_arguments(Old)]
+        ++ rmqcluster_priorities:as_declared(Old),
+    Added = [Field || rmqcluster_untyped:added(Old) =/= [],
+                      Field <- rmqcluster_dead_letters:additions(amqqueue:set_arguments(Old, Declared))],
+    Arguments = rmqcluster_untyped:with_additions(Added, Declared) ++ rmqcluster_priorities:renamed(Maximum),
+    case amqqueue:get_type(Old) =:= rabbit_classic_queue orelse rmqcluster_untyped:is_marked(Old) of
+        true -> rmqcluster_untyped:marked(Arguments);
+        false -> Arguments
+    end.
 
 %% Returns an entry's arguments as a sorted AMQP table. An entry from an earlier release has only the JSON.
 table(#{<<"table">> := Table}) -> lists:sort(rabbit_binary_parser:parse_table(base64:decode(Table)));

@@ -136,7 +136,8 @@ send(_, #{stop := Stop} = Mover) when Stop =/= null -> Mover;
 send({_, _, Id, IsRedelivered, Stored}, #{from := From, to := To, form := Form, number := Last} = Mover) ->
     #{queues := Queues, sent := Sent} = Mover,
     IsCounted = IsRedelivered andalso amqqueue:get_type(From) =:= rabbit_quorum_queue,
-    Message = in_form(Form, case IsCounted of true -> without_counts(Stored); false -> Stored end),
+    Formed = in_form(Form, case IsCounted of true -> without_counts(Stored); false -> Stored end),
+    Message = rmqcluster_priorities:ranked(Formed, [To]),
     Number = Last + 1,
     case catch rabbit_queue_type:deliver([To], Message, #{correlation => Number}, Queues) of
         {ok, Next, Actions} ->
@@ -176,7 +177,7 @@ in_form(inert, Message) ->
     {Aside, Inert} = take_annotations([ttl, p], in_form(as_published, Message)),
     case Aside of [] -> Inert; _ -> mc:set_annotation(rmqcluster, Aside, Inert) end;
 in_form(as_published, Message) ->
-    {Wrapped, Bare} = take_annotations([rmqcluster], Message),
+    {Wrapped, Bare} = take_annotations([rmqcluster], rmqcluster_priorities:as_published(Message)),
     Restore = fun({Key, Value}, Restored) -> mc:set_annotation(Key, Value, Restored) end,
     lists:foldl(Restore, Bare, proplists:get_value(rmqcluster, Wrapped, [])).
 

@@ -32,7 +32,7 @@ row(Queue, #{channels := Channels, by_ra_name := ByRaName, may_shard := MayShard
         namesakes => [#{vhost => amqqueue:get_vhost(Other), name => name(Other), type => type(Other)}
             || Other <- maps:get(ra_name(Queue), ByRaName, []), Other =/= Queue]},
     try
-        Arguments = rabbit_misc:amqp_table(amqqueue:get_arguments(Queue)),
+        Arguments = rabbit_misc:amqp_table(rmqcluster_untyped:without_own(Queue)),
         true = rmqcluster_rows:is_encodable(Arguments),
         maps:merge(Row#{arguments => Arguments}, ask(amqqueue:get_type(Queue), amqqueue:get_pid(Queue), Channels))
     catch _:_ -> Row

@@ -55,7 +55,7 @@ replace(Entry) ->
         end
     after
         repair(Entry),
-        rmqcluster_untyped:is_marked(Old) andalso rmqcluster_untyped:mark(queue(Entry))
+        rmqcluster_untyped:announce(queue(Entry))
     end.
 
 %% Declares the queue if it is missing, moves the bindings from the helper back to it, and starts the missing replicas
@@ -118,8 +118,10 @@ exists(Name) -> lookup(Name) =/= [].
 
 %% Tells whether the entry's queue exists with other arguments than the wanted ones, and so has yet to be replaced.
 is_old(Entry) ->
-    Values = fun(Table) -> lists:sort([{Key, Value} || {Key, _, Value} <- Table]) end,
-    lists:any(fun(Q) -> Values(amqqueue:get_arguments(Q)) =/= Values(arguments(Entry)) end, lookup(queue(Entry))).
+    Values = fun(Q) ->
+        lists:sort([{Key, Value} || {Key, _, Value} <- amqqueue:get_arguments(rmqcluster_untyped:without_additions(Q))])
+    end,
+    lists:any(fun(Q) -> Values(Q) =/= Values(amqqueue:set_arguments(Q, arguments(Entry))) end, lookup(queue(Entry))).
 
 %% Returns the nodes that have a replica of the queue; none for a classic queue.
 replicas(Q) ->

@@ -37,9 +37,8 @@ watch(Prefix, Checked, Due, Pause) ->
         _ -> watch(Prefix, Checked, Due, Pause)
     after Pause ->
         {Microseconds, Now} = timer:tc(fun() -> try policies() catch _:_ -> #{} end end),
-        _ = [check(Prefix, VHost, maps:get(VHost, Checked, Policies), Policies)
-             || {VHost, Policies} <- maps:to_list(Now),
-                Due =:= all orelse maps:find(VHost, Checked) =/= {ok, Policies}],
+        _ = [check(Prefix, VHost) || {VHost, Policies} <- maps:to_list(Now),
+                                     Due =:= all orelse maps:find(VHost, Checked) =/= {ok, Policies}],
         %% With very many vhosts, looking takes no more than a fiftieth of the time.
         watch(Prefix, Now, changed, max(100, min(5000, Microseconds div 20)))
     end.
@@ -56,24 +55,14 @@ by_vhost(Policies) ->
     end, #{}, Policies).
 
 %% Brings one vhost up to date. After a failure, the next `renew` tries again.
-check(Prefix, VHost, Before, Now) ->
+check(Prefix, VHost) ->
     try
-        postpone_expiry(VHost, Before, Now),
         correct_untyped_queues(VHost)
     catch Class:Reason ->
         rabbit_vhost:exists(VHost) andalso logger:warning(
             "rmqcluster: queues in vhost '~ts' may still ignore a policy: ~0tP", [VHost, {Class, Reason}, 20])
     end,
     element(1, string:to_integer(rabbit_misc:version())) >= 4 andalso lift_limit(Prefix, VHost).
-
-%% A classic queue's time starts when a policy gives it `expires`. A quorum queue's may have run out long before.
-postpone_expiry(VHost, {Policies, OperatorPolicies}, {NewPolicies, NewOperatorPolicies}) ->
-    Expires = fun(Policy) -> is_map_key(<<"expires">>, maps:get(definition, as_map(Policy))) end,
-    IsDue = {Policies, OperatorPolicies} =/= {NewPolicies, NewOperatorPolicies}
-        andalso lists:any(Expires, NewPolicies ++ NewOperatorPolicies),
-    [rmqcluster_expiry:postpone(Q) || IsDue, Q <- untyped_queues(VHost),
-        rmqcluster_untyped:classic_expiry(Q, NewPolicies, NewOperatorPolicies)
-            -- rmqcluster_untyped:classic_expiry(Q, Policies, OperatorPolicies) =/= []].
 
 correct_untyped_queues(VHost) ->
     {Ours, Others} = lists:partition(fun rmqcluster_untyped:is_derived/1, rabbit_policy:list(VHost)),
@@ -84,7 +73,7 @@ correct_untyped_queues(VHost) ->
     [take(policy, VHost, Step) || Step <- rmqcluster_deliveries_plan:steps(lists:map(fun as_map/1, Ours), Wanted)].
 
 untyped_queues(VHost) ->
-    _ = (catch rmqcluster_metadata:catch_up(answer_ms())),  % A queue may just have been marked through another member.
+    _ = (catch rmqcluster_metadata:catch_up(answer_ms())),  % A queue may just have been created through another member.
     lists:filter(fun rmqcluster_untyped:is_marked/1, rmqcluster_queue_records:up(VHost)).
 
 lift_limit(Prefix, VHost) ->
@@ -126,17 +115,12 @@ as_map(Policy) ->
       definition => rabbit_data_coercion:to_map(Definition)}.
 
 facts(Prefix, Q, Sources) ->
+    Exchange = rmqcluster_queue_records:setting(<<"dead-letter-exchange">>, Q),
     #{name => element(4, amqqueue:get_name(Q)),
       sources => [as_map(Policy) || Policy <- rabbit_policy:match_all(Q, Sources)],
       has_copy => is_ours(Prefix, rabbit_policy:name_op(Q)),
-      limit => setting(Q, <<"delivery-limit">>),
-      dead_letters => dead_letters(amqqueue:get_vhost(Q), setting(Q, <<"dead-letter-exchange">>))}.
-
-setting(Q, Key) ->
-    case rabbit_misc:table_lookup(amqqueue:get_arguments(Q), <<"x-", Key/binary>>) of
-        {_Type, Value} -> Value;
-        undefined -> rabbit_policy:get(Key, Q)
-    end.
+      limit => rmqcluster_queue_records:setting(<<"delivery-limit">>, Q),
+      dead_letters => dead_letters(amqqueue:get_vhost(Q), Exchange)}.
 
 %% An exchange that is missing, or that has no binding, drops dead letters.
 dead_letters(_, undefined) -> false;

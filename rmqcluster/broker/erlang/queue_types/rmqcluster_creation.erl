@@ -1,10 +1,12 @@
-%% Keeps a client from using a quorum queue that another is still creating. RabbitMQ stores the queue's record before it
-%% starts the replicas. Meanwhile it confirms further declarations, and drops what their clients publish.
+%% Keeps a client from using a quorum queue that another is still creating, or that has just expired. RabbitMQ stores
+%% the queue's record before it starts the replicas, and deletes it after them. Meanwhile it confirms further
+%% declarations, and drops what their clients publish.
 -module(rmqcluster_creation).
--export([existing/1, started/1, untyped/1, known_untyped/1]).
+-export([existing/1, started/1, untyped/1]).
 
 answer_ms() -> 1000.
 patience_ms() -> 10000.
+deletion_ms() -> 2000.
 poll_ms() -> 10.
 
 %% Returns the queue with this name, once it can be used. After `none`, it is this channel's turn to create it.
@@ -14,16 +16,8 @@ existing(Resource) ->
         Queue -> Queue
     end.
 
-%% Returns the untyped queue (shared/rmqcluster_untyped.erl) with this name, or `none`. A queue gets its mark a moment
-%% after it can be used, so this waits for the channel that may be creating it.
+%% Returns the untyped queue (shared/rmqcluster_untyped.erl) with this name, or `none`.
 untyped(Resource) ->
-    Queue = lookup(Resource),
-    Queue =/= none andalso amqqueue:get_type(Queue) =:= rabbit_quorum_queue
-        andalso not rmqcluster_untyped:is_marked(Queue) andalso take_turn(Resource, fun() -> true end),
-    known_untyped(Resource).
-
-%% Does the same without waiting.
-known_untyped(Resource) ->
     Queue = lookup(Resource),
     case Queue =/= none andalso rmqcluster_untyped:is_marked(Queue) of true -> Queue; false -> none end.
 
@@ -34,12 +28,22 @@ take_turn(Resource, IsNeeded) ->
     catch rmqcluster_metadata:catch_up(answer_ms()).
 
 %% Returns the queue with this name once it can be used, or `none` if this member knows of none.
-started(Resource) -> started(Resource, erlang:monotonic_time(millisecond) + patience_ms()).
+started(Resource) ->
+    Queue = once_not(fun is_starting/1, Resource, now_ms() + patience_ms()),
+    case Queue =/= none andalso rmqcluster_expiry:expires(Queue) andalso rmqcluster_expiry:is_being_deleted(Queue) of
+        true ->
+            once_not(fun(Found) -> Found =:= Queue end, Resource, now_ms() + deletion_ms()),
+            once_not(fun is_starting/1, Resource, now_ms() + patience_ms());
+        false -> Queue
+    end.
 
-started(Resource, Until) ->
+now_ms() -> erlang:monotonic_time(millisecond).
+
+%% Returns the queue with this name, or `none`, once Holds is no longer true of it.
+once_not(Holds, Resource, Until) ->
     Queue = lookup(Resource),
-    case Queue =/= none andalso is_starting(Queue) andalso erlang:monotonic_time(millisecond) < Until of
-        true -> timer:sleep(poll_ms()), started(Resource, Until);
+    case Queue =/= none andalso Holds(Queue) andalso now_ms() < Until of
+        true -> timer:sleep(poll_ms()), once_not(Holds, Resource, Until);
         false -> Queue
     end.
 

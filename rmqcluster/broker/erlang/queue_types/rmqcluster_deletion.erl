@@ -1,20 +1,27 @@
 %% Lets a client delete an untyped queue (shared/rmqcluster_untyped.erl) if it is empty or unused. A quorum queue
 %% answers either condition by closing the connection, so they are checked here, and then left out.
+%% A deletion or a purge also waits for the dead letters that the queue is still sending, which would go with it.
 %%
 %% A message that another channel publishes between the check and the deletion fares like one that comes just after it.
 -module(rmqcluster_deletion).
 -export([checked/3]).
 
 -record('queue.delete', {ticket, queue, if_unused, if_empty, nowait}).
+-record('queue.purge', {ticket, queue, nowait}).
 
 answer_ms() -> 5000.
 
 %% Returns the method that the channel is to handle in place of this one, or {refused, Error}. It fails if the queue
 %% does not answer.
-checked(#'queue.delete'{if_unused = false, if_empty = false} = Method, _, _) ->
+checked(#'queue.purge'{queue = Name} = Method, VHost, _) ->
+    await_dead_letters(rabbit_misc:r(VHost, queue, Name)),
+    Method;
+checked(#'queue.delete'{queue = Name, if_unused = false, if_empty = false} = Method, VHost, _) ->
+    await_dead_letters(rabbit_misc:r(VHost, queue, Name)),
     Method;
 checked(#'queue.delete'{queue = Name, if_unused = IfUnused, if_empty = IfEmpty} = Method, VHost, User) ->
     Resource = rabbit_misc:r(VHost, queue, Name),
+    await_dead_letters(Resource),
     Queue = rmqcluster_creation:untyped(Resource),
     %% RabbitMQ is to refuse an account that may not delete the queue, before that learns anything about it.
     case Queue =/= none andalso (catch rabbit_access_control:check_resource_access(User, Resource, configure, #{})) of
@@ -30,6 +37,11 @@ checked(#'queue.delete'{queue = Name, if_unused = IfUnused, if_empty = IfEmpty} 
             end;
         _ -> Method
     end.
+
+await_dead_letters(Resource) ->
+    Queue = rmqcluster_creation:untyped(Resource),
+    Queue =/= none andalso rmqcluster_untyped:added(Queue) =/= []
+        andalso rmqcluster_dead_letters:await_sent(settled_leader(Queue)).
 
 refused(Format, Resource) ->
     {refused, rabbit_misc:amqp_error(precondition_failed, Format, [rabbit_misc:rs(Resource)], none)}.

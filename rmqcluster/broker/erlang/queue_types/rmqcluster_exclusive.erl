@@ -12,10 +12,7 @@ closing_ms() -> 100.
 %% Returns the method that the channel is to handle in place of this one, or {refused, Error}.
 admitted(#'basic.consume'{queue = Name, exclusive = IsExclusive, arguments = Arguments} = Method, VHost) ->
     Resource = rabbit_misc:r(VHost, queue, Name),
-    Queue = case IsExclusive of
-        true -> rmqcluster_creation:untyped(Resource);
-        false -> rmqcluster_creation:known_untyped(Resource)
-    end,
+    Queue = rmqcluster_creation:untyped(Resource),
     case Queue =/= none andalso {is_taken(Queue, IsExclusive), IsExclusive} of
         {true, _} -> {refused, in_exclusive_use(Resource)};
         {false, true} -> Method#'basic.consume'{arguments = lists:keysort(1, [{argument(), bool, true} | Arguments])};

@@ -3,7 +3,7 @@
 %%
 %% A message is [Index | Header]. RabbitMQ 4.3 packs a small one's size and its index of 44 bits into one integer.
 -module(rmqcluster_fifo).
--export([consumers/1, next/2, dead_letters/1, messages/1, has_consumers/1, overview/1]).
+-export([consumers/1, next/2, dead_letters/1, messages/1, has_consumers/1, overview/1, idle_since/2]).
 -export([index/1, body_bytes/1, expiry/1, returns/1]).
 
 %% Calls one of RabbitMQ's own functions on the state. A queue keeps its machine version until all of its members are
@@ -74,6 +74,17 @@ dead({rabbit_fifo_dlx, Consumer, Discards, _, _, _}) ->
     [Message || [_Reason | Message] <- Sent ++ lqueue:to_list(Discards)].
 
 has_consumers(State) -> map_size(element(10, State)) > 0 orelse element(15, State) =/= [].
+
+%% Asks a replica for the system time from which its queue's expiry counts. Returns `in_use` if it has a consumer,
+%% `stopped` if it does not run, or `unknown`. The replica runs only what every member has.
+idle_since(Server, TimeoutMs) ->
+    Ask = fun(Query) -> ra:local_query(Server, Query, TimeoutMs) end,
+    case {Ask({erlang, element, [16]}), Ask({rabbit_fifo, query_consumer_count, []})} of
+        {{ok, {_, Time}, _}, {ok, {_, 0}, _}} when is_integer(Time) -> Time;
+        {{ok, _, _}, {ok, {_, Consumers}, _}} when is_integer(Consumers), Consumers > 0 -> in_use;
+        {_, {error, _}} -> stopped;
+        _ -> unknown
+    end.
 
 %% Returns the index of a message's entry in the Raft log.
 index([Index | _]) -> Index;

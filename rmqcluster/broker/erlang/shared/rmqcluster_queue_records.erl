@@ -4,7 +4,7 @@
 %% A classic queue is *down* if it was stopped with its member. Mnesia then has it only among the durable queues.
 -module(rmqcluster_queue_records).
 -export([all/0, up/0, up/1, down/1, of_type/1, replicated/0, led_here/0, current/1]).
--export([fetch/2, names/1, label/1, replica_nodes/1]).
+-export([fetch/2, names/1, label/1, replica_nodes/1, setting/2, has_length_limit/1]).
 
 %% Returns every queue, whether it is up or down. It reads only this member's copy of the metadata, and asks nobody.
 all() ->
@@ -61,6 +61,12 @@ names(Queue) ->
 
 %% Returns the virtual host and the name in one text, as `QueueFacts.label` does.
 label(Queue) -> iolist_to_binary(lists:join(" ", names(Queue))).
+
+%% Returns the value of a policy's key for this queue, whose own argument comes first, or `undefined`.
+setting(Key, Queue) -> rabbit_queue_type_util:args_policy_lookup(Key, fun(_, Argument) -> Argument end, Queue).
+
+has_length_limit(Queue) ->
+    setting(<<"max-length">>, Queue) =/= undefined orelse setting(<<"max-length-bytes">>, Queue) =/= undefined.
 
 %% Returns the nodes of a queue's replicas, of which a classic queue has none. From 4.3 on, a quorum queue has a map.
 replica_nodes(Queue) ->

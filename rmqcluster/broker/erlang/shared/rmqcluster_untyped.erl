@@ -1,12 +1,14 @@
-%% Knows the *untyped* queues, and what policies mean for them. Those are the quorum queues that a client has created
-%% without naming a type, so that they would be classic on RabbitMQ alone. Each has a mark among its record's options.
+%% Knows the *untyped* queues, and what policies mean for them. Those are the quorum queues that would be classic on
+%% RabbitMQ alone: a client has created them without naming a type, or they were converted. An argument marks them, so
+%% that a backup keeps it.
 %%
 %% RabbitMQ ignores a whole policy for a quorum queue if it has a key such as `queue-mode`, or is only for classic
 %% queues. An untyped queue is to get that policy's settings all the same, unless the operator has given it a policy
 %% that only quorum queues can have. In the functions, Policies are those of the queue's vhost.
 -module(rmqcluster_untyped).
--export([mark/1, is_marked/1, names/0, record/3, is_derived/1, derived_prefix/0]).
--export([may_differ/1, needs_classic/3, correction/2, classic_expiry/3]).
+-export([marked/1, is_marked/1, announce/1, names/0, record/3, is_derived/1, derived_prefix/0]).
+-export([with_additions/2, added/1, without_additions/1, without_own/1]).
+-export([may_differ/1, needs_classic/3, correction/2]).
 
 %% How the names of the policies begin that carry the corrections, as in broker/definitions/deliveries.py.
 derived_prefix() -> <<"rmqcluster-untyped">>.
@@ -15,17 +17,40 @@ is_derived(Policy) -> is_named(derived_prefix(), Policy).
 
 is_named(Prefix, Policy) -> string:prefix(proplists:get_value(name, Policy), Prefix) =/= nomatch.
 
-%% Marks the queue with this name, if it is a quorum queue. The process that derives policies may have passed the queue
-%% over just before, so it is told to look again if there is anything to correct.
-mark({resource, VHost, _, _} = Resource) ->
-    Mark = fun(Queue) -> amqqueue:set_options(Queue, (amqqueue:get_options(Queue))#{'rmqcluster_untyped' => true}) end,
-    [erlang:send({'rmqcluster_deliveries', Node}, renew, [nosuspend, noconnect])
-        || {ok, Queue} <- [rabbit_amqqueue:lookup(Resource)], amqqueue:get_type(Queue) =:= rabbit_quorum_queue,
-           rabbit_amqqueue:update(Resource, Mark) =/= not_found, correction(Queue, rabbit_policy:list(VHost)) =/= none,
-           Node <- [node() | nodes()]],
-    ok.
+mark() -> <<"x-rmqcluster-untyped">>.  % as in broker/definitions/own_arguments.py
 
-is_marked(Queue) -> is_map_key('rmqcluster_untyped', amqqueue:get_options(Queue)).
+marked(Arguments) -> lists:keystore(mark(), 1, Arguments, {mark(), bool, true}).
+
+is_marked(Queue) ->
+    amqqueue:get_type(Queue) =:= rabbit_quorum_queue andalso lists:keymember(mark(), 1, amqqueue:get_arguments(Queue)).
+
+additions() -> <<"x-rmqcluster-added">>.
+
+%% Adds arguments that the queue's clients do not know of, and one that lists them.
+with_additions([], Arguments) ->
+    Arguments;
+with_additions(Added, Arguments) ->
+    [{additions(), array, [{longstr, Key} || {Key, _, _} <- Added]} | Added ++ Arguments].
+
+added(Queue) ->
+    Arguments = amqqueue:get_arguments(Queue),
+    [Field || {array, Keys} <- [rabbit_misc:table_lookup(Arguments, additions())],
+              {Key, _, _} = Field <- Arguments, lists:member({longstr, Key}, Keys)].
+
+without_additions(Queue) ->
+    amqqueue:set_arguments(Queue, lists:keydelete(additions(), 1, amqqueue:get_arguments(Queue) -- added(Queue))).
+
+%% Returns the queue's arguments without those that rmqcluster has given it.
+without_own(Queue) ->
+    [Field || {Key, _, _} = Field <- amqqueue:get_arguments(Queue) -- added(Queue),
+              binary:longest_common_prefix([Key, <<"x-rmqcluster-">>]) < byte_size(<<"x-rmqcluster-">>)].
+
+%% Tells the process that derives policies to look again, if the new queue with this name needs a correction.
+announce({resource, VHost, _, _} = Resource) ->
+    [erlang:send({'rmqcluster_deliveries', Node}, renew, [nosuspend, noconnect])
+        || {ok, Queue} <- [rabbit_amqqueue:lookup(Resource)], is_marked(Queue),
+           correction(Queue, rabbit_policy:list(VHost)) =/= none, Node <- [node() | nodes()]],
+    ok.
 
 %% Returns [VHost, Name] for each untyped queue.
 names() -> [rmqcluster_queue_records:names(Queue) || Queue <- rmqcluster_queue_records:all(), is_marked(Queue)].
@@ -98,11 +123,6 @@ with_overflow(Queue, #{<<"overflow">> := Overflow} = Effect) when Overflow =/= <
 with_overflow(_, Effect) ->
     Effect.
 
-%% Returns the values of `expires` that the policies would give this queue if it were classic.
-classic_expiry(Queue, Policies, OperatorPolicies) ->
-    [Expires || Some <- [Policies, OperatorPolicies],
-                #{<<"expires">> := Expires} <- [definition(winner(Queue, rabbit_classic_queue, Some))]].
-
 %% Returns the policies, or `none`, that the queue gets as a classic queue and as a quorum queue, without a correction.
 winners(Queue, Policies) ->
     Given = [Policy || Policy <- Policies, not is_derived(Policy)],
@@ -124,8 +144,9 @@ definition(Policy) -> rabbit_data_coercion:to_map(proplists:get_value(definition
 
 priority(Policy) -> proplists:get_value(priority, Policy).
 
+%% Returns the value that the client has chosen.
 argument(Key, Queue) ->
-    case rabbit_misc:table_lookup(amqqueue:get_arguments(Queue), <<"x-", Key/binary>>) of
+    case rabbit_misc:table_lookup(amqqueue:get_arguments(Queue) -- added(Queue), <<"x-", Key/binary>>) of
         {_Type, Value} -> Value;
         undefined -> undefined
     end.
