@@ -1,12 +1,14 @@
-"""The check of `doctor` for queues whose policy discards messages, or whose dead-lettering does not work.
+"""The checks of `doctor` for queues whose policy discards messages, or whose dead letters are or can be lost.
 
 Limits in a queue's own arguments are not reported: whoever declared it chose them for that queue. The exception is a
 queue that was declared to refuse publishers at its length limit, and that a policy makes drop messages instead.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from rmqcluster.base.amounts import quantity
+from rmqcluster.base.commands import Advice, Command
 from rmqcluster.broker.definitions.policy_resolver import PolicyRule
 from rmqcluster.cluster.core.versions import series
 from rmqcluster.cluster.status.format import shown
@@ -30,6 +32,23 @@ BINDINGS = "/api/bindings?columns=vhost,source,destination,destination_type,rout
 # The fix that keeps the messages which a policy removes.
 KEEP = "set a dead-letter-exchange in the policy and bind a queue to that exchange"
 UNCHECKED = "Not checked: limits in a queue's own arguments, exclusive queues, and unprovisioned virtual hosts"
+_NO_POLICIES_YET = Finding(
+    ABOUT, Level.UNKNOWN, "the broker reports no policies yet", "run this again in a few seconds"
+)
+ABOUT_DEAD_LETTERS = "dead letters"
+_PRICE = "Dead letters without a route then pile up in their queue"
+AT_LEAST_ONCE_FIX = (
+    'give them a policy for quorum_queues with "dead-letter-strategy": "at-least-once", "overflow": "reject-publish" '
+    f"and the keys of their present one. {_PRICE}"
+)
+DROP_HEAD_FIX = (
+    "a length limit that drops the oldest messages rules out at-least-once. If publishers may be refused at the limit "
+    f"instead, {AT_LEAST_ONCE_FIX}"
+)
+ARGUMENT_FIX = Advice(
+    "no policy overrides their x-dead-letter-strategy. Take it out of their clients' declarations, and: ",
+    Command("convert QUEUE --unset x-dead-letter-strategy"),
+)
 
 Name = tuple[object, object]  # virtual host and name
 Risk = tuple[str, str]  # what happens, and the fix
@@ -70,6 +89,42 @@ def queue_policies(ask: Callable[[str], object]) -> list[Finding]:
     return findings or [Finding(ABOUT, Level.OK, all_clear)]
 
 
+def dead_letter_strategies(ask: Callable[[str], object]) -> list[Finding]:
+    """Count the quorum queues that dead-letter at most once, in one finding for each remedy.
+
+    A queue is left out if `queue_policies` reports that its route is broken, or that its strategy has no effect.
+    """
+    try:
+        topology = _read(ask)
+    except BrokerUnavailable as error:
+        return [Finding(ABOUT_DEAD_LETTERS, Level.UNKNOWN, f"the queues were not checked: {shown(str(error))}")]
+    quorum = [queue for queue in topology.queues.values() if queue.get("type") == "quorum"]
+    known = [queue for queue in quorum if queue.get("effective_policy_definition") is not None]
+    labels_by_fix: dict[str, list[str]] = {}
+    for queue in known:
+        has_exchange = _setting(queue, "dead-letter-exchange") is not None
+        is_rmqclusters = OWN_QUEUE.search(str(queue["name"])) is not None
+        if has_exchange and not (is_rmqclusters or _asks_at_least_once(queue) or _dead_end(queue, topology)):
+            labels_by_fix.setdefault(_strategy_fix(queue), []).append(f"{queue['vhost']} {queue['name']}")
+    findings = []
+    for fix, labels in labels_by_fix.items():
+        risk = "at most once, so a member's failure or an unavailable target loses them"
+        found = f"those of {quantity(len(labels), 'quorum queue')} are sent {risk}: {named(labels)}"
+        findings.append(Finding(ABOUT_DEAD_LETTERS, Level.WARN, found, fix))
+    if len(known) < len(quorum):
+        findings.append(replace(_NO_POLICIES_YET, about=ABOUT_DEAD_LETTERS))
+    all_clear = "every quorum queue with a dead-letter route asks for at-least-once"
+    return findings or [Finding(ABOUT_DEAD_LETTERS, Level.OK, all_clear)]
+
+
+def _strategy_fix(queue: Row) -> str:
+    """Say how a quorum queue comes to dead-letter at least once."""
+    if "x-dead-letter-strategy" in _arguments(queue):
+        return ARGUMENT_FIX
+    has_limit = any(_setting(queue, key) is not None for key in ("max-length", "max-length-bytes"))
+    return DROP_HEAD_FIX if has_limit and _overflow(queue) == "drop-head" else AT_LEAST_ONCE_FIX
+
+
 def _read(ask: Callable[[str], object]) -> _Topology:
     def by_name(path: str) -> dict[Name, Row]:
         return {(row["vhost"], row["name"]): row for row in queue_rows(ask(path))}
@@ -102,7 +157,7 @@ def _findings(queue: Row, topology: _Topology) -> Iterator[Finding]:
     if queue.get("type") not in ("classic", "quorum") or queue.get("exclusive") is True:
         return
     if queue.get("effective_policy_definition") is None:
-        yield Finding(ABOUT, Level.UNKNOWN, "the broker reports no policies yet", "run this again in a few seconds")
+        yield _NO_POLICIES_YET
         return
     has_exchange = _setting(queue, "dead-letter-exchange") is not None
     dead_end = _dead_end(queue, topology) if has_exchange else ""

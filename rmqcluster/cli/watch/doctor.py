@@ -29,7 +29,7 @@ from rmqcluster.operate import doctor_checks
 from rmqcluster.operate.broker_choice import ask_a_broker
 from rmqcluster.operate.doctor_brokers import USER_LIMITS, connection_limits, federation_links, logins, management_api
 from rmqcluster.operate.doctor_checks import Finding, Level
-from rmqcluster.operate.doctor_policies import queue_policies
+from rmqcluster.operate.doctor_policies import dead_letter_strategies, queue_policies
 from rmqcluster.operate.doctor_queues import QUEUES, delivery_limits
 from rmqcluster.operate.doctor_run import SECONDS_VARIABLE, Check, as_they_come
 
@@ -177,6 +177,7 @@ class _ClusterChecks:
         ask = _asking_once(self._session, view)
         yield from delivery_limits(ask)
         yield from queue_policies(ask)
+        yield from dead_letter_strategies(ask)
         yield from connection_limits(ask, settings)
         yield from federation_links(self._session, view, ask)
 

@@ -1,8 +1,16 @@
-"""Which queues `doctor` names as losing messages to a policy."""
+"""Which queues `doctor` names as losing messages to a policy, or as dead-lettering at most once."""
 
 import pytest
 
-from rmqcluster.operate.doctor_policies import BINDINGS, POLICIES, queue_policies
+from rmqcluster.operate.doctor_policies import (
+    ARGUMENT_FIX,
+    AT_LEAST_ONCE_FIX,
+    BINDINGS,
+    DROP_HEAD_FIX,
+    POLICIES,
+    dead_letter_strategies,
+    queue_policies,
+)
 from rmqcluster.operate.doctor_queues import EXCHANGES, OVERVIEW, QUEUES
 
 DLX = {"dead-letter-exchange": "dlx"}
@@ -10,7 +18,7 @@ REJECT = {"x-overflow": "reject-publish"}
 MIRRORED = {"vhost": "/", "name": "ha", "pattern": ".*", "apply-to": "all", "definition": {"ha-mode": "all", **DLX}}
 
 
-def findings(effective, name="q", policies=(), answers=(), **more):
+def findings(effective, name="q", policies=(), answers=(), check=queue_policies, **more):
     queue = {"vhost": "/", "name": name, "type": "quorum", "effective_policy_definition": effective, **more}
     bound = {"vhost": "/", "destination_type": "queue", "routing_key": "k"}
     broker = {
@@ -23,7 +31,7 @@ def findings(effective, name="q", policies=(), answers=(), **more):
         POLICIES: list(policies),
         OVERVIEW: {"rabbitmq_version": "4.2.5"},
     }
-    return queue_policies((broker | dict(answers)).get)
+    return check((broker | dict(answers)).get)
 
 
 @pytest.mark.parametrize(
@@ -95,9 +103,10 @@ def test_names_are_a_strangers_text():
     assert finding.found.isprintable()
 
 
+@pytest.mark.parametrize("check", [queue_policies, dead_letter_strategies])
 @pytest.mark.parametrize("path", [QUEUES, EXCHANGES, BINDINGS, POLICIES, OVERVIEW, None])
-def test_a_missing_answer_is_unknown(path):
-    assert [finding.level for finding in findings({} if path else None, answers={path: 1})] == ["unknown"]
+def test_a_missing_answer_is_unknown(path, check):
+    assert [finding.level for finding in findings({} if path else None, answers={path: 1}, check=check)] == ["unknown"]
 
 
 def test_the_all_clear_says_what_was_checked_and_what_was_not():
@@ -120,3 +129,56 @@ def test_a_dead_letter_routing_key_has_to_match_a_topic_binding(pattern, is_rout
     }
     [finding] = findings({"dead-letter-routing-key": "a.b", **DLX}, answers=answers)
     assert ("has no binding for them" not in finding.found) == is_routed
+
+
+SAFE = {"dead-letter-strategy": "at-least-once", "overflow": "reject-publish"}
+SAFE_ARGUMENTS = {f"x-{key}": value for key, value in (SAFE | DLX).items()}
+
+
+@pytest.mark.parametrize(
+    ("policy", "arguments", "fix"),
+    [
+        (DLX, {}, AT_LEAST_ONCE_FIX),
+        ({}, {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "kept"}, AT_LEAST_ONCE_FIX),
+        ({"max-length": 5, **DLX}, REJECT, AT_LEAST_ONCE_FIX),
+        (DLX, {"x-max-length": 0}, DROP_HEAD_FIX),
+        ({"max-length-bytes": 5, "overflow": "drop-head", **DLX}, REJECT, DROP_HEAD_FIX),
+        (SAFE | DLX, {"x-dead-letter-strategy": "at-most-once"}, ARGUMENT_FIX),
+    ],
+)
+def test_a_queue_that_dead_letters_at_most_once_gets_the_remedy_that_works_for_it(policy, arguments, fix):
+    [finding] = findings(policy, arguments=arguments, check=dead_letter_strategies)
+    assert (finding.level, finding.fix) == ("warn", fix)
+    assert finding.found.startswith("those of 1 quorum queue are sent at most once")
+    assert finding.found.endswith(": / q")
+
+
+@pytest.mark.parametrize(
+    ("policy", "queue"),
+    [
+        ({}, {}),
+        (SAFE | DLX, {}),
+        (SAFE, {"arguments": {"x-dead-letter-exchange": "dlx", "x-overflow": "drop-head"}}),
+        ({"dead-letter-strategy": "at-most-once"}, {"arguments": SAFE_ARGUMENTS}),
+        (DLX, {"type": "classic"}),
+        (DLX, {"name": "dlq"}),
+    ],
+)
+def test_other_queues_are_not_counted(policy, queue):
+    assert [finding.level for finding in findings(policy, check=dead_letter_strategies, **queue)] == ["ok"]
+
+
+@pytest.mark.parametrize(
+    ("policy", "arguments"), [({"dead-letter-exchange": "typo"}, {}), ({"overflow": "drop-head"}, SAFE_ARGUMENTS)]
+)
+def test_lost_dead_letters_are_reported_once(policy, arguments):
+    checks = (queue_policies, dead_letter_strategies)
+    levels = [finding.level for check in checks for finding in findings(policy, arguments=arguments, check=check)]
+    assert levels == ["warn", "ok"]
+
+
+def test_the_count_covers_the_queues_that_are_not_named_and_a_new_queue_hides_none():
+    row = {"vhost": "/", "type": "quorum", "effective_policy_definition": DLX}
+    rows = [*(row | {"name": f"q{number}"} for number in range(30)), {"vhost": "/", "name": "new", "type": "quorum"}]
+    counted, unknown = findings({}, answers={QUEUES: rows}, check=dead_letter_strategies)
+    assert ("of 30 quorum queues" in counted.found, unknown.level) == (True, "unknown")
