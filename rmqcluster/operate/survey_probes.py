@@ -20,7 +20,7 @@ from rmqcluster.operate.session import Session
 
 DETAIL_CHARACTERS_MAX = 300
 COUNT_SECONDS = 60.0
-_ANSWER_MILLISECONDS = round(1000 * (COUNT_SECONDS - 5))  # so that a silent node spoils no other's count
+_REPLY_SECONDS = 5.0  # kept back from the nodes' time, so that a silent one spoils no other's count
 _TRANSIENT = Modules("rmqcluster_transient")
 RELOAD_SECONDS = 20.0
 _RELOAD = Modules("rmqcluster_reconfigure").call("reload_certificates")
@@ -86,13 +86,13 @@ def _accounts(settings: Settings) -> list[Account]:
     return [account for account in settings.known_accounts if account.rights in may_declare][:2]
 
 
-def transient_messages(session: Session, nodes: Sequence[str]) -> Any:
+def transient_messages(session: Session, nodes: Sequence[str], seconds: float = COUNT_SECONDS) -> Any:
     """Return the vhost, name and count of each queue with transient messages, by each node that has answered.
 
     The last node asks the others, which saves an Erlang VM for each. Raises CommandFailed if it cannot be reached.
     """
-    expression = _TRANSIENT.call("on_nodes", as_json(list(nodes)), _ANSWER_MILLISECONDS)
-    return evaluator(session, members_cookie(session), repeatable=True)(nodes[-1], expression, COUNT_SECONDS)
+    expression = _TRANSIENT.call("on_nodes", as_json(list(nodes)), round(1000 * (seconds - _REPLY_SECONDS)))
+    return evaluator(session, members_cookie(session), repeatable=True)(nodes[-1], expression, seconds)
 
 
 def reload_certificates(session: Session, nodes: Iterable[str]) -> list[str]:

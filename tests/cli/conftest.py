@@ -42,6 +42,8 @@ def bench(bare: None, cli_redis: RedisServer, monkeypatch: pytest.MonkeyPatch) -
     """An empty Redis that the commands speak to."""
     monkeypatch.setenv("REDIS_PORT", str(cli_redis.port))
     monkeypatch.setattr("rmqcluster.cluster.store.client.reply_seconds", lambda _settings: PATIENCE_SECONDS)
+    # These members have no broker that a drain could ask.
+    monkeypatch.setattr("rmqcluster.operate.draining.transient_messages", lambda _session, nodes, _: {nodes[0]: []})
     raw = cli_redis.admin()
     raw.flushall()
     with Bench(raw) as made:

@@ -40,6 +40,7 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.status.format import name, shown
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError
+from rmqcluster.operate.draining import with_transient_losses
 from rmqcluster.operate.losses import losses
 from rmqcluster.operate.operation_progress import OperationOutcome, ask_after_upkeep, escaping
 from rmqcluster.operate.waiting import SAFE_MOMENT_SECONDS, drain_when_safe, spread_replicas
@@ -133,7 +134,11 @@ def drain(session: Session, mode: Mode, node: str, wait: bool, timeout: float | 
         raise click.UsageError("--wait and --no-wait contradict each other")
     view = session.store.snapshot()
     plan = plans.drain(view, node)
-    if plan.is_so or not wait or guards.is_too_small_to_drain(view, session.settings.policy.size):
+    waits = wait and not guards.is_too_small_to_drain(view, session.settings.policy.size)
+    # A rollout, which gives --yes and --json, has counted already.
+    if not plan.is_so and (waits or not plan.refusal) and (mode.is_plan_read or not mode.as_json):
+        plan = with_transient_losses(session, plan)
+    if plan.is_so or not waits:
         return request_operation(session, mode, view, plan)
     return _run_plan(mode, plan, functools.partial(drain_when_safe, session, plan.request, timeout))
 
