@@ -1,7 +1,7 @@
 """Records for risks: things that do no harm yet, but lead to an outage or a loss if nobody acts.
 
-Those are certificates that will expire, backups that are overdue or incomplete, and a RabbitMQ that lacks protections.
-`cluster/status/risks.py` finds them.
+Those are certificates that will expire, backups that are overdue or incomplete, messages with only one copy, and a
+RabbitMQ that lacks protections. `cluster/status/risks.py` finds them.
 
 `TlsState` is what a member announces about its certificates, and `is_near_end` says when to warn that one will expire.
 """
@@ -27,6 +27,7 @@ class RiskKind(StrEnum):
     POINT_GAPS = auto()  # they lack something that they should have
     POINT_ROOM = auto()  # they are removed early, for lack of room
     VERSION = auto()  # a member's RabbitMQ is too old or too new for some protections
+    SINGLE_COPIES = auto()  # messages of unmarked queues have one copy, or are in no restore point
 
 
 @dataclass(frozen=True, slots=True)

@@ -351,4 +351,5 @@ def _single_copies_json(copies: SingleCopies) -> dict[str, object]:
         "largest": list(copies.largest),
         "by_member": list(map(asdict, copies.by_member)),
         "without_type_choice": list(copies.without_type_choice),
+        "at_risk": copies.at_risk and asdict(copies.at_risk) | {"largest": list(copies.at_risk.largest)},
     }

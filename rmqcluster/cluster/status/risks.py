@@ -1,4 +1,4 @@
-"""The status check for risks to certificates, backups and version-dependent protections. They never change the verdict.
+"""The status check for risks to certificates, backups, messages and protections. They never change the verdict.
 
 A *check* takes a `Picture` of the cluster and yields `Note`s (both in `picture.py`). A note has a fact, what happens
 next by itself, and what the operator should do. `summary.py` runs the checks.
@@ -10,7 +10,7 @@ from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import UP, Advice
 from rmqcluster.cluster.core import versions
 from rmqcluster.cluster.core.risks import WARNING_DAYS, WEEK_DAYS, Risk, RiskKind
-from rmqcluster.cluster.status import backups
+from rmqcluster.cluster.status import backups, single_copies
 from rmqcluster.cluster.status.expiry import affected
 from rmqcluster.cluster.status.format import in_full, short_name
 from rmqcluster.cluster.status.picture import Note, Picture
@@ -24,10 +24,10 @@ _WORDS = {
 
 
 def notes(picture: Picture) -> Iterator[Note]:
-    """Report each current risk as a warning, unless `expiry.py` reports it as a fault."""
+    """Report each current risk as a warning, unless `single_copies.py` does, or `expiry.py` reports it as a fault."""
     reported_as_fault = (RiskKind.CERTIFICATE, RiskKind.CA) if affected(picture) else ()
     for kind, risk in judged(picture).items():
-        if risk and kind not in reported_as_fault:
+        if risk and kind not in (*reported_as_fault, RiskKind.SINGLE_COPIES):
             yield Note(f"WARN {risk.text}", do=risk.do, harmless=True, essential=True, is_warning=True)
 
 
@@ -36,7 +36,7 @@ def judged(picture: Picture) -> dict[RiskKind, Risk | None]:
 
     A kind that cannot be judged now is left out.
     """
-    return dict((*_certificates(picture), *backups.risks(picture), *_version(picture)))
+    return dict((*_certificates(picture), *backups.risks(picture), *_version(picture), *single_copies.risks(picture)))
 
 
 def _certificates(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:

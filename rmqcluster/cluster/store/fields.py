@@ -32,7 +32,7 @@ from rmqcluster.cluster.core.operations import Operation, OperationKind
 from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointsRecord
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
-from rmqcluster.cluster.core.queues.single_copies import MemberCount, OnlyCopies, SingleCopies
+from rmqcluster.cluster.core.queues.single_copies import AtRisk, MemberCount, OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remarks import RemarkPart, read_blocker, read_hold, read_note
 from rmqcluster.cluster.core.risks import BackupFacts, TlsState
 
@@ -196,6 +196,7 @@ remark = partial(text, characters=REMARK_LIMIT)
 _remarks = each(remark, REMARKS_LIMIT)
 remark_parts = each(record(RemarkPart, {word: "kind", text: "text"}))
 _member_count = record(MemberCount, {node: "node", number: "messages"})
+_at_risk = record(AtRisk, {number: "messages queues", _short_texts: "largest"})
 _single_copies = record(
     SingleCopies,
     {number: "queues classic messages uncounted on_purpose", _short_texts: "largest"},
@@ -203,6 +204,7 @@ _single_copies = record(
         number: "plugin_rows last_counted no_room stay_classic",
         each(_member_count): "by_member",
         each(node): "without_type_choice",
+        _at_risk: "at_risk",
     },
 )
 _plugin_table = record(

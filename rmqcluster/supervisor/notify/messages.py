@@ -35,6 +35,7 @@ _RISK_TITLES = {
     RiskKind.POINT_GAPS: "restore points are incomplete",
     RiskKind.POINT_ROOM: "restore points lack room",
     RiskKind.VERSION: "protections are off",
+    RiskKind.SINGLE_COPIES: "messages have one copy",
 }
 # Matches each character that a chat would act on: the start of a tag, a code fence, an entity or a mention, and the
 # colon of a URL.

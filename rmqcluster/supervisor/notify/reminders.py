@@ -16,6 +16,9 @@ from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk, RiskKind
 STEADY_SECONDS = 70.0
 # Each kind of risk is one topic in the outbox and in its receipts.
 RISK_TOPICS = {f"risk:{kind}": kind for kind in RiskKind}
+# How long an all-clear has to hold instead. A busy queue is often empty for some inspections, and delay queues come and
+# go, so each such gap would end the risk and begin it again.
+ENDING_SECONDS = {f"risk:{RiskKind.SINGLE_COPIES}": 3600.0}
 
 
 class _Told(NamedTuple):
@@ -55,7 +58,7 @@ class Reminders:
         """Tell whether a notification is due because the risk has begun, has ended or needs a reminder.
 
         `risk` is None if all is well. Call this at every check of the status that can judge the risk, since the news
-        has to hold for `STEADY_SECONDS`. `now` is in monotonic seconds.
+        has to hold for `STEADY_SECONDS` or `ENDING_SECONDS`. `now` is in monotonic seconds.
         """
         last_sent = self._told.get(topic, _Told(0, False))
         # A time in the future comes from a clock that was ahead, and must not hold back the reminders.
@@ -68,4 +71,5 @@ class Reminders:
             return False
         if topic not in self._due_since or self._due_since[topic][0] != is_open:
             self._due_since[topic] = (is_open, now)
-        return now - self._due_since[topic][1] >= STEADY_SECONDS
+        steady_seconds = STEADY_SECONDS if is_open else ENDING_SECONDS.get(topic, STEADY_SECONDS)
+        return now - self._due_since[topic][1] >= steady_seconds

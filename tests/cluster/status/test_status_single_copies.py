@@ -11,7 +11,7 @@ from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueRep
 from rmqcluster.cluster.core.queues.notes import in_words
 from rmqcluster.cluster.core.queues.on_purpose import PARAMETER, is_classic_on_purpose
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
-from rmqcluster.cluster.core.queues.single_copies import MemberCount, SingleCopies, count, only_on
+from rmqcluster.cluster.core.queues.single_copies import AtRisk, MemberCount, SingleCopies, count, only_on
 from rmqcluster.cluster.status.model import Sources, Verdict
 from rmqcluster.cluster.status.queue_problems import queues_of
 from rmqcluster.cluster.status.summary import summarise
@@ -76,13 +76,14 @@ def test_text_json_page_and_metrics_show_them_and_it_stays_healthy():
     names = ["shop mail", "/fog spool", "shop <b>\\n", "shop x"]
     line = "5 durable queues have one copy only (4 classic, 1 single-replica), with 307 messages: "
     line += f"{', '.join(names)} and 1 more"
-    assert (found.verdict, found.reasons, found.notes) == (Verdict.HEALTHY, (), (line,))
+    assert (found.verdict, found.reasons, found.notes) == (Verdict.HEALTHY, (), (f"WARN {line}",))
     assert (found.lacking, found.not_whole) == (shown().lacking, shown().not_whole)
     assert all(part in status_text(found) for part in (line, CONVERT, "add_member"))
     counted = {"queues": 5, "classic": 4, "messages": 307, "uncounted": 0, "on_purpose": 1, "largest": names}
     remembered = {"last_counted": None, "by_member": [{"node": A, "messages": 307}]}
     nothing_else = {"plugin_rows": 0, "no_room": 0, "stay_classic": 0, "without_type_choice": []}
-    assert found.as_json()["single_copies"] == counted | nothing_else | remembered
+    at_risk = {"at_risk": {"messages": 307, "queues": 2, "largest": names[:2]}}
+    assert found.as_json()["single_copies"] == counted | nothing_else | remembered | at_risk
     page = page_html(found, A, (), 15, 0, outside=False)
     assert f"<code>{CONVERT}</code>" in page
     assert "307 messages: shop mail, /fog spool, shop &lt;b&gt;" in page
@@ -95,7 +96,7 @@ def test_queues_that_had_no_room_in_memory_are_a_warning_until_they_are_converte
     assert found.verdict == Verdict.HEALTHY
     assert warning.startswith("WARN 1 queue is classic, because no more quorum queues fitted")
     assert "more memory" in advice
-    assert not shown(replicated("late", ALL, had_no_room=True), MAIL).warning_notes
+    assert not shown(replicated("late", ALL, had_no_room=True), classic("empty")).warning_notes
 
 
 def test_a_member_that_cannot_choose_types_is_a_warning():
@@ -111,7 +112,7 @@ def test_a_member_that_cannot_choose_types_is_a_warning():
 
 def test_marked_queues_leave_nothing_to_do():
     found = shown(replace(MAIL, on_purpose=True), replace(SPOOL, on_purpose=True))
-    assert (found.notes, found.do, found.single_copies) == ((), (), SingleCopies(on_purpose=2))
+    assert (found.notes, found.do, found.single_copies) == ((), (), SingleCopies(on_purpose=2, at_risk=AtRisk()))
 
 
 def test_other_trouble_comes_first_and_messages_that_are_down_are_unknown():
@@ -182,7 +183,7 @@ def test_the_last_count_ends_when_the_member_returns_or_its_queues_are_gone():
     returned = count(replace(C_IS_DOWN, running=ALL), remembered)
 
     assert (returned.last_counted, returned.by_member) == (None, (MemberCount(C, 0),))
-    assert count(replace(C_IS_DOWN, queues=()), remembered) == SingleCopies()
+    assert count(replace(C_IS_DOWN, queues=()), remembered) == SingleCopies(at_risk=AtRisk())
 
 
 def test_a_plan_that_gives_the_member_up_has_its_last_count():

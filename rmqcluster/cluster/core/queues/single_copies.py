@@ -7,6 +7,7 @@ from collections import Counter
 from dataclasses import dataclass
 
 from rmqcluster.base.text import printable
+from rmqcluster.cluster.core.queues import helpers
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueReport, dies_with
 from rmqcluster.cluster.core.queues.parts import PartKind, PartState
 
@@ -22,6 +23,15 @@ class MemberCount:
 
     node: str
     messages: int
+
+
+@dataclass(frozen=True, slots=True)
+class AtRisk:
+    """The messages that deserve a warning, since another type of queue or another replica would protect them."""
+
+    messages: int = 0
+    queues: int = 0  # how many hold them
+    largest: tuple[str, ...] = ()  # as in `SingleCopies`
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +53,7 @@ class SingleCopies:
     no_room: int = 0  # how many are classic because no further quorum queue fitted into memory
     without_type_choice: tuple[str, ...] = ()  # as in `QueueReport`
     stay_classic: int = 0  # how many other classic queues `convert --all` would leave as they are
+    at_risk: AtRisk | None = None  # None if it is unknown whether there are any, as with a lease holder of 0.19.0
 
 
 def has_one_copy(queue: QueueFacts) -> bool:
@@ -72,7 +83,8 @@ def count(report: QueueReport, earlier: SingleCopies | None = None) -> SingleCop
     unmarked = sorted((queue for queue in single if not queue.on_purpose), key=rank)
     uncounted = [queue for queue in unmarked if queue.leader not in report.running]
     away = {_home(queue) for queue in uncounted}
-    counts = _counts_by_member(unmarked, away | _unread(report), earlier)
+    uncountable = away | _unread(report)
+    counts = _counts_by_member(unmarked, uncountable, earlier)
     # The count of a running member would include its other queues, which are in `messages` already.
     is_remembered = bool(away) and away <= counts.keys() - report.running
     return SingleCopies(
@@ -88,7 +100,25 @@ def count(report: QueueReport, earlier: SingleCopies | None = None) -> SingleCop
         no_room=sum(queue.had_no_room and not queue.is_replicated for queue in unmarked),
         without_type_choice=tuple(sorted(report.without_type_choice)),
         stay_classic=sum(queue.stays_classic and not queue.had_no_room for queue in unmarked),
+        at_risk=_at_risk(unmarked, uncountable, is_alone=len(report.members) == 1),
     )
+
+
+def _at_risk(ranked: list[QueueFacts], uncountable: set[str], *, is_alone: bool) -> AtRisk | None:
+    """Sum up the messages of these queues, or return None if none were seen but some queues could not be counted.
+
+    A conversion empties its helpers by itself. With one member, all has one copy, but only a classic queue is also
+    missing from the restore points.
+    """
+    queues = [
+        queue
+        for queue in ranked
+        if not queue.name.startswith(helpers.PREFIX) and not (is_alone and queue.is_replicated)
+    ]
+    holding = [queue for queue in queues if _held(queue)]
+    if not holding and any(_home(queue) in uncountable for queue in queues):
+        return None
+    return AtRisk(sum(map(_held, holding)), len(holding), tuple(map(_short_label, holding[:NAMED_MAX])))
 
 
 def _counts_by_member(queues: list[QueueFacts], uncountable: set[str], earlier: SingleCopies) -> dict[str, int]:
