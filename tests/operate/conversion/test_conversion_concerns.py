@@ -43,7 +43,7 @@ def named(plan, kind):
     [
         ("3.13.7", {"global_qos"}),
         ("4.2.5", {"global_qos", "priorities"}),
-        ("4.3.5", {"consumer_timeout", "priorities"}),
+        ("4.3.5", {"consumer_timeout"}),
     ],
 )
 def test_what_a_quorum_queue_does_differently_is_said_by_queue_and_in_no_general_note(version, more):

@@ -80,9 +80,11 @@ def test_a_queue_that_loses_a_feature_is_converted_only_by_name(row, version, ki
 
 
 def test_priorities_carry_over_from_4_3_on():
-    [converted] = of_all(queue(arguments={"x-max-priority": 10}), version="4.3.6").queues
-    [priorities] = (caveat for caveat in converted.caveats if caveat.kind == "priorities")
-    assert "no longer capped" in priorities.what
+    plan = of_all(*(queue(str(most), arguments={"x-max-priority": most}) for most in (27, 28)), version="4.3.6")
+
+    [converted] = plan.queues
+    assert "priorities" not in {caveat.kind for caveat in converted.caveats}
+    assert kinds(plan.stays_classic) == [("28", "priorities")]
 
 
 def test_all_leaves_alone_what_is_replicated_or_marked():

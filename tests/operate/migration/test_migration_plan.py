@@ -38,7 +38,7 @@ def test_each_kind_of_queue():
     )
 
     assert types(planned) == {"plain": "quorum", "urgent": "classic", "log": "stream", "brief": "classic"}
-    assert planned.queues[2].arguments == {"x-message-ttl": 5, "x-queue-type": "quorum"}
+    assert planned.queues[2].arguments == {"x-message-ttl": 5, "x-queue-type": "quorum", "x-rmqcluster-untyped": True}
     assert sorted(planned.routes["shop"]) == ["brief", "plain", "urgent"]
     assert {(one.queue, one.kind) for one in planned.stays_classic} == {
         ("urgent", "priorities"),

@@ -49,7 +49,11 @@ of_either_type({resource, VHost, _, _} = Resource, Declared, #{adapts := Adapts}
 no_room() -> {<<"x-rmqcluster-no-room">>, bool, true}.  % `status` looks for this.
 
 untyped(Resource, Arguments) ->
-    rmqcluster_channel:afterwards(fun() -> rmqcluster_untyped:announce(Resource) end),
+    rmqcluster_channel:afterwards(fun() ->
+        rmqcluster_untyped:announce(Resource),
+        %% A delay queue gets its messages at once, and may live for less time than Ra takes to save its name.
+        catch rmqcluster_ra:save_names([node() | nodes()], answer_ms())
+    end),
     rmqcluster_untyped:marked(Arguments).
 
 %% Tells whether the queue's argument with this key makes a quorum queue the wrong type for it.

@@ -8,6 +8,9 @@
 %% consumers' own lifts the global one. Where it does not, the later one counts, and a consumer that has started with
 %% its own keeps that.
 %%
+%% A prefetch does not count for a consumer that acknowledges nothing. A quorum queue would apply it, and keep messages
+%% waiting until they expire or are dropped.
+%%
 %% This runs in the channel's process, for rmqcluster_queue_types.erl, and keeps a record in its process dictionary.
 -module(rmqcluster_prefetch).
 -export([adapted/2]).
@@ -35,10 +38,14 @@ adapted(#'basic.consume'{queue = QueueName, consumer_tag = Given} = Method, VHos
     Name = rabbit_misc:r(VHost, queue, QueueName),
     case quorum_queue(Name) of
         [] -> Method;
-        [_] ->
+        [Queue] ->
             Tag = case Given of <<>> -> rabbit_guid:binary(rabbit_guid:gen_secure(), "amq.ctag"); _ -> Given end,
             #prefetches{own = Own, global = Global, consumers = Consumers} = Known = known(),
-            put(rmqcluster_prefetch, Known#prefetches{consumers = Consumers#{Tag => {Name, Own, Global}}}),
+            case Method#'basic.consume'.no_ack of
+                false -> put(rmqcluster_prefetch, Known#prefetches{consumers = Consumers#{Tag => {Name, Own, Global}}});
+                true when Own =:= 0, Global =:= none -> ok;
+                true -> rmqcluster_channel:afterwards(fun() -> change(Queue, #{Tag => 0}) end)
+            end,
             Method#'basic.consume'{consumer_tag = Tag}
     end;
 adapted(#'basic.cancel'{consumer_tag = Tag} = Method, _) ->
@@ -72,12 +79,13 @@ quorum_queue(Name) ->
 
 %% Gives this channel's consumers of the queue new prefetches. A queue takes a second subscription with the same tag as
 %% a change of the first, whose unacknowledged messages stay with it. One that waits to become the single active
-%% consumer would be listed twice, so only those with the status `up` are changed.
+%% consumer would be listed twice, so it is not changed.
 change(Queue, CountsByTag) ->
     Client = rabbit_fifo_client:init([amqqueue:get_pid(Queue)]),
     [rabbit_fifo_client:checkout(Tag, {simple_prefetch, Count},
-        #{ack => true, prefetch => Count, args => Arguments, username => User, priority => priority(Arguments)}, Client)
-        || {Channel, Tag, true, Before, _, up, Arguments, User} <- rabbit_amqqueue:consumers(Queue), Channel =:= self(),
+        #{ack => Acks, prefetch => Count, args => Arguments, username => User, priority => priority(Arguments)}, Client)
+        || {Channel, Tag, Acks, Before, _, Status, Arguments, User} <- rabbit_amqqueue:consumers(Queue),
+           Channel =:= self(), Status =:= up orelse (Status =:= single_active andalso not Acks),
            {ok, Count} <- [maps:find(Tag, CountsByTag)], Before =/= Count].
 
 priority(Arguments) ->
