@@ -4,6 +4,7 @@ import time
 
 import pika
 import pytest
+from pika import BasicProperties
 from pika.exceptions import ChannelClosedByBroker
 
 from rmqcluster.broker.node import mover
@@ -79,7 +80,7 @@ def test_a_boot_step_can_choose_the_type_of_a_declared_queue(broker):
     with broker.channel() as channel:
         fill(channel, "was_classic", "classic")
         channel.queue_declare("was_classic", durable=True)
-        channel.queue_declare("by_priority", durable=True, arguments={"x-max-priority": 5})
+        channel.queue_declare("by_priority", durable=True, arguments={"x-max-priority": 255})
         channel.queue_declare("plain", durable=True)
 
     assert broker.value("[amqqueue:get_type(queue(Q)) || Q <- Qs]", Qs=["was_classic", "by_priority", "plain"]) == [
@@ -89,7 +90,7 @@ def test_a_boot_step_can_choose_the_type_of_a_declared_queue(broker):
     ]
 
 
-def test_a_channel_can_mark_the_queue_that_it_has_just_declared(broker):
+def test_a_quorum_queue_keeps_an_argument_that_it_does_not_know(broker):
     with broker.channel() as channel:
         channel.queue_declare("untyped", durable=True)
         fill(channel, "typed", "quorum")
@@ -97,6 +98,42 @@ def test_a_channel_can_mark_the_queue_that_it_has_just_declared(broker):
     marked = broker.value("rmqcluster_untyped:names()")
     assert [VHOST, "untyped"] in marked
     assert [VHOST, "typed"] not in marked
+
+
+@pytest.fixture
+def adapting(broker):
+    if not broker.value("rmqcluster_priorities:is_supported()"):
+        pytest.skip("only the quorum queues of RabbitMQ 4.3 and later are adapted")
+    return broker
+
+
+def test_a_message_can_have_another_priority_inside_the_broker(adapting):
+    with adapting.channel() as channel:
+        channel.queue_declare("ranked", durable=True, arguments={"x-max-priority": 3})
+        for priority in (None, 0, 1, 3, 9):
+            channel.basic_publish("", "ranked", b"", BasicProperties(priority=priority))
+
+        assert [channel.basic_get("ranked")[1].priority for _ in range(5)] == [3, 9, 1, None, 0]
+
+
+def test_a_dead_letter_without_a_route_can_be_taken_from_its_worker(adapting):
+    held = "in_queue(Q, fun(State) -> [rabbit_fifo:query_messages_total(State)] end)"
+    with adapting.channel() as channel:
+        channel.queue_declare("swept", durable=True, arguments={"x-dead-letter-exchange": "none", "x-message-ttl": 0})
+        channel.basic_publish("", "swept", b"")
+
+    assert adapting.value("length(rmqcluster_untyped:added(queue(Q)))", Q="swept") == 2
+    adapting.await_value([0], held, Q="swept")
+
+
+def test_a_queue_can_be_changed_before_a_policy_reaches_it(adapting):
+    code = """ok = rabbit_policy:set(VHost, Q, Q, [{<<"max-length">>, 1}], 0, <<"queues">>, <<>>),
+              #{config := #{overflow_strategy := Overflow}} = in_queue(Q, fun rabbit_fifo:overview/1),
+              [length(rmqcluster_untyped:added(queue(Q))), Overflow]"""
+    with adapting.channel() as channel:
+        channel.queue_declare("prepared", durable=True, arguments={"x-dead-letter-exchange": "none"})
+
+    assert adapting.value(code, VHost=VHOST, Q="prepared") == [0, "drop_head"]
 
 
 def test_a_quorum_queue_has_an_empty_log_only_until_it_has_started(broker):
@@ -123,9 +160,7 @@ def test_the_answer_to_a_commit_can_be_held_back_and_turned_into_an_error(broker
 
 
 def test_a_subscription_for_no_message_counts_as_a_use_of_a_quorum_queue(broker):
-    latest_time = (
-        "in_queue(Q, fun(State) -> lists:max([Field || Field <- tuple_to_list(State), is_integer(Field)]) end)"
-    )
+    latest_time = "rmqcluster_fifo:idle_since(server(Q), 5000)"
     with broker.channel() as channel:
         fill(channel, "postponed", "quorum", 1, {"x-expires": HOUR_MS})
         before = broker.value(latest_time, Q="postponed")

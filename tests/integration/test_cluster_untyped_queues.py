@@ -253,6 +253,23 @@ def test_a_consumer_with_two_prefetches_holds_what_it_holds_where_classic_is_the
     wait_until(lambda: ready(channel, "quorum") == ready(reference, "classic"), PATIENCE_SECONDS, "both hold as many")
 
 
+def test_a_prefetch_does_not_hold_back_a_consumer_that_acknowledges_nothing(site):
+    consumer, publisher = site.channel(), site.channel(1, confirms=False)
+    consumer.queue_declare("latest", durable=True, arguments={"x-max-length": 1})
+    consumer.basic_qos(prefetch_count=1)
+    received = []
+    consumer.basic_consume("latest", lambda *message: received.append(message[3]), auto_ack=True)
+    consumer.queue_declare("latest", passive=True)
+    bodies = [b"%d" % number for number in range(50)]
+    for body in bodies:
+        publisher.basic_publish("", "latest", body)
+
+    wait_until(
+        lambda: consumer.connection.process_data_events(0.05) or bodies[-1] in received, PATIENCE_SECONDS, "the end"
+    )
+    assert received == bodies
+
+
 def consumes(channel, queue, exclusive=False):
     """Return the tag of a new consumer, or None if the queue is in exclusive use."""
     try:

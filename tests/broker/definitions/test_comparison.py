@@ -29,11 +29,11 @@ def queue(arguments=None, kind="classic", **more):
     } | more
 
 
-def differences(file, broker, before=None, quorum=()):
+def differences(file, broker, before=None, quorum=(), version="4.2.5"):
     """`before` is the file that was applied last; by default the same."""
     last = wanted_rows.wanted(SETTINGS, file if before is None else before, quorum if before is None else ())
     reported = document(SETTINGS, broker)
-    live = Live({section: list(reported.get(section, ())) for section in SECTIONS}, "4.2.5")
+    live = Live({section: list(reported.get(section, ())) for section in SECTIONS}, version)
     history = History(last.digests, ever=frozenset(last.digests))
     return compare(wanted_rows.wanted(SETTINGS, file, quorum), live, history)
 
@@ -183,6 +183,36 @@ def test_a_new_queue_without_a_type_keeps_its_arguments_where_quorum_is_the_defa
     by_subject = {one.subject: one for one in differences(file, {}, before={}, quorum=("all",))}
 
     assert by_subject["queue new q"].row["arguments"] == arguments | {"x-queue-type": kind}
+
+
+UNTYPED = {"x-rmqcluster-untyped": True}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "created"),
+    [
+        ({"x-max-priority": 27}, QUORUM | UNTYPED | {"x-rmqcluster-max-priority": 27}),
+        ({"x-expires": 1000}, QUORUM | UNTYPED | {"x-expires": 1000}),
+        ({"x-max-priority": 28}, CLASSIC | {"x-max-priority": 28}),
+        ({"x-expires": 1000, "x-queue-mode": "lazy"}, CLASSIC | {"x-expires": 1000, "x-queue-mode": "lazy"}),
+        ({"x-max-length-bytes": 9}, CLASSIC | {"x-max-length-bytes": 9}),
+    ],
+)
+def test_priority_queues_and_delay_queues_are_replicated_from_4_3_on(arguments, created):
+    file = {"vhosts": [{"name": "new"}], "queues": [queue(arguments, vhost="new")]}
+    by_subject = {one.subject: one for one in differences(file, {}, before={}, quorum=("all",), version="4.3.6")}
+
+    assert by_subject["queue new q"].row["arguments"] == created
+
+
+def test_the_arguments_that_the_members_have_added_to_a_queue_are_no_difference():
+    declared = {"x-dead-letter-exchange": "e"}
+    added = {"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish"}
+    present = queue(declared | QUORUM | UNTYPED | added | {"x-rmqcluster-added": list(added)}, "quorum")
+    file = {"queues": [queue(declared | {"x-max-priority": 5})]}
+
+    assert outcome(file, {"queues": [present]}) == []
+    assert outcome(file, {"queues": [queue(declared | QUORUM | added, "quorum")]}) != []
 
 
 def test_a_misspelt_quorum_vhost_is_not_passed_over():

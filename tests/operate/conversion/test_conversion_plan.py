@@ -87,6 +87,16 @@ def test_priorities_carry_over_from_4_3_on():
     assert kinds(plan.stays_classic) == [("28", "priorities")]
 
 
+@pytest.mark.parametrize(
+    ("version", "default", "is_converted"),
+    [("4.3.6", "quorum", True), ("4.3.6", "classic", False), ("4.2.5", "quorum", False)],
+)
+def test_all_takes_a_delay_queue_where_its_declarations_will_postpone_its_expiry(version, default, is_converted):
+    plan = of_all(queue(arguments={"x-expires": 60_000}), version=version, default=default)
+
+    assert bool(plan.queues) == is_converted
+
+
 def test_all_leaves_alone_what_is_replicated_or_marked():
     rows = queue("s", type="stream"), queue("safe", QUORUM, type="quorum"), queue("cache.1")
     plan = of_all(*rows, mark={"v": ["cache.*"]})
