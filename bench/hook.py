@@ -8,6 +8,7 @@ import random
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from itertools import islice
 
 from pika import BasicProperties
 from pika.adapters.blocking_connection import BlockingChannel
@@ -19,7 +20,7 @@ from tests.integration.quorum_site import VHOST, Site, new_site
 from tests.support.clusters.cluster import Cluster
 from tests.support.common import wait_until
 
-MESSAGES, DECLARATIONS, CALLS = 10_000, 200, 100_000
+MESSAGES, BURST, DECLARATIONS, CALLS = 10_000, 2000, 200, 100_000
 CHURN_SECONDS, CHURN_PER_SECOND = 60, 10
 TO_JOBS = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "jobs"}
 QUEUES = {"jobs": {}, "urgent": {"x-max-priority": 10}, "delay": TO_JOBS | {"x-expires": 3_600_000}}
@@ -29,7 +30,7 @@ REMOVE = """erpc:multicall([node() | nodes()], fun() ->
 INSTALL = "erpc:multicall([node() | nodes()], rmqcluster_queue_types, install, [])."
 # The nanoseconds that the hook takes for one message on its way in. The loop is compiled, which `eval` is not.
 OWN_WORK = f"""
-    Content = rabbit_basic:build_content([{{priority, %s}}], <<>>),
+    Content = rabbit_basic:build_content(rabbit_basic:properties([{{priority, %s}}]), <<>>),
     {{ok, Message}} = mc_amqpl:message(rabbit_misc:r(<<"{VHOST}">>, exchange, <<>>), <<"%s">>, Content),
     Forms = [element(2, erl_parse:parse_form(element(2, erl_scan:string(Text)))) || Text <- [
         "-module(timed).", "-export([run/3]).",
@@ -53,7 +54,7 @@ def measure(rounds: int, say: Say) -> list[Row]:
             rows = [*_publishing(site, rounds, "jobs", None), *_publishing(site, rounds, "urgent", 5)]
             say("publishers measured")
             rows += [_declaring(site, name) for name in QUEUES]
-            return rows + _churn(site)
+            return [*rows, _dead_lettering(site, rounds), *_churn(site)]
 
 
 @contextmanager
@@ -118,6 +119,30 @@ def _declaring(site: Site, name: str) -> Row:
         without = through_each_member()
     what = f"declaring the queue `{name}` again, through the slowest member"
     return Row(what, f"{ours:.2f} ms", f"{without:.2f} ms", target="under 5 ms", met=ours < 5)
+
+
+def _dead_lettering(site: Site, rounds: int) -> Row:
+    """Time a backlog that is rejected at once. The peer names its type, and so sends each dead letter only once."""
+
+    def rate(source: str) -> float:
+        channel = site.channel(confirms=False)
+        channel.queue_declare(source, durable=True, arguments=TO_JOBS | sources[source])
+        for _ in range(BURST):
+            channel.basic_publish("", source, bytes(100))
+        deliveries = channel.consume(source)
+        *_, (last, _, _) = islice(deliveries, BURST)
+        began = time.monotonic()
+        channel.basic_nack(last.delivery_tag, multiple=True, requeue=False)
+        while _ready(channel, "jobs") < BURST:
+            time.sleep(0.005)
+        seconds = time.monotonic() - began
+        channel.queue_delete(source)
+        channel.queue_purge("jobs")
+        return BURST / seconds
+
+    sources = {"untyped": {}, "typed": {"x-queue-type": "quorum"}}
+    ours, peer = map(middle, zip(*([rate(source) for source in sources] for _ in range(rounds)), strict=True))
+    return Row("dead letters", f"{ours:,.0f}/s", f"at most once: {peer:,.0f}/s", f"{ours / peer:.2f}")
 
 
 def _churn(site: Site) -> list[Row]:

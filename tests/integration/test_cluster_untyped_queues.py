@@ -134,6 +134,19 @@ def test_a_new_queue_is_classic_if_only_then_its_policy_takes_effect(site):
 
 
 @pytest.mark.ci
+def test_a_new_queue_is_classic_if_a_small_limit_in_bytes_would_drop_its_messages_sooner(adapting_site):
+    small = {"max-length-bytes": 1000}
+    adapting_site.set_policy("small", "^small", small)
+    adapting_site.set_policy("large", "^large", {"max-length-bytes": 100_000_000})
+    adapting_site.set_policy("refusing", "^refusing", small | {"overflow": "reject-publish"})
+    adapting_site.set_policy("chosen", "^chosen", small, "quorum_queues")
+    expected = {"small": "classic", "large": "quorum", "refusing": "quorum", "chosen": "quorum"}
+    for name in expected:
+        adapting_site.channel().queue_declare(name, durable=True)
+
+    assert adapting_site.types() == expected
+
+
 def test_a_later_policy_that_quorum_queues_ignore_reaches_those_that_named_no_type(site):
     channel = site.channel(1)
     for name, arguments in {"dead": {}, "jobs.a(b": {}, "jobs.named": QUORUM, "full": {}, "kept": LIMITED}.items():

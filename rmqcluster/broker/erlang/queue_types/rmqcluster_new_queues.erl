@@ -7,6 +7,7 @@ answer_ms() -> 1000.
 replica_bytes() -> 128 * 1024.  % the memory of an idle replica, as in operate/conversion/planner.py
 broker_bytes() -> 128 * 1024 * 1024.  % the memory of a broker without queues
 replicas_min() -> 100.  % so many always fit
+large_limit_bytes() -> 100000000.
 atom_bytes() -> 128.
 broker_atoms() -> 100000.
 
@@ -32,7 +33,7 @@ of_either_type(_, Declared, #{chooses_types := false}) ->
 of_either_type({resource, VHost, _, _} = Resource, Declared, #{adapts := Adapts} = Abilities) ->
     Queue = rmqcluster_untyped:record(Resource, Declared, rabbit_quorum_queue),
     NeedsClassic = lists:any(fun({Key, _, _}) -> works_differently(Key, Queue, Adapts) end, Declared)
-        orelse has_namesake(Resource)
+        orelse has_namesake(Resource) orelse drops_sooner(Resource, Declared)
         orelse rmqcluster_untyped:needs_classic(Queue, rabbit_policy:list(VHost), rabbit_policy:list_op(VHost)),
     WithPolicies = rabbit_policy:set(Queue),
     Kind = case rmqcluster_expiry:expires(WithPolicies) of true -> expiring; false -> lasting end,
@@ -41,7 +42,7 @@ of_either_type({resource, VHost, _, _} = Resource, Declared, #{adapts := Adapts}
         not map_get(Kind, Abilities) -> [no_room() | classic(Declared)];
         is_map_key(is_mixed, Abilities) -> Declared;
         Adapts ->
-            Added = rmqcluster_dead_letters:additions(WithPolicies),
+            Added = [Field || map_get(may_add, Abilities), Field <- rmqcluster_dead_letters:additions(WithPolicies)],
             untyped(Resource, rmqcluster_untyped:with_additions(Added, rmqcluster_priorities:renamed(Declared)));
         true -> untyped(Resource, Declared)
     end.
@@ -61,12 +62,18 @@ works_differently(Key, _, Adapts) when Key =:= <<"x-max-priority">>; Key =:= <<"
     not Adapts;
 works_differently(<<"x-overflow">>, Queue, _) ->
     overflow(Queue) =:= <<"reject-publish-dlx">>;  % It would drop its oldest messages.
-works_differently(<<"x-max-length-bytes">>, Queue, _) ->  % From 4.3 on it counts properties too, and would drop more.
-    rmqcluster_priorities:is_supported() andalso overflow(rabbit_policy:set(Queue)) =/= <<"reject-publish">>;
 works_differently(_, _, _) ->
     false.
 
 overflow(Queue) -> rmqcluster_queue_records:setting(<<"overflow">>, Queue).
+
+%% Tells whether a quorum queue would drop messages that a classic one keeps: from 4.3 on, it counts their properties
+%% too. A policy's large limit is a safeguard, often for all queues, and so much data is worse off with one copy.
+drops_sooner(Resource, Declared) ->
+    Classic = rabbit_policy:set(rmqcluster_untyped:record(Resource, Declared, rabbit_classic_queue)),
+    IsLimited = lists:keymember(<<"x-max-length-bytes">>, 1, Declared)
+        orelse rabbit_policy:get(<<"max-length-bytes">>, Classic) < large_limit_bytes(),  % `undefined` is more.
+    IsLimited andalso rmqcluster_priorities:is_supported() andalso overflow(Classic) =/= <<"reject-publish">>.
 
 %% Tells whether a quorum queue of another vhost has the name that this one would have in Raft: `VHOST_NAME`.
 has_namesake({resource, VHost, _, Name}) ->
@@ -85,8 +92,9 @@ common_abilities() ->
     Answers = erpc:multicall(Members, rmqcluster_new_queues, abilities, [], answer_ms()),
     Others = [Member || {Member, {error, {exception, undef, _}}} <- lists:zip(Members, Answers)],
     Known = [Abilities || {ok, Abilities} <- Answers] ++ abilities_in_0_19(Others),
-    lists:foldl(fun(One, All) -> maps:merge_with(fun(_, Here, There) -> Here and There end, One, All) end,
-                #{adapts => rmqcluster_priorities:is_supported(), lasting => true, expiring => true}, Known).
+    Assumed = #{adapts => rmqcluster_priorities:is_supported(), may_add => true, lasting => true, expiring => true},
+    Both = fun(One, Other) -> maps:merge_with(fun(_, Here, There) -> Here and There end, One, Other) end,
+    lists:foldl(Both, Assumed, Known).
 
 %% Rolling update from 0.19.0: its members know only whether they have room, and none of our arguments.
 abilities_in_0_19(Members) ->
@@ -95,9 +103,11 @@ abilities_in_0_19(Members) ->
         _ -> #{is_mixed => true, adapts => false, lasting => Answer =/= {ok, false}, expiring => Answer =/= {ok, false}}
      end || Answer <- erpc:multicall(Members, rmqcluster_queue_types, has_room, [], answer_ms())].
 
-%% Returns whether this member adapts priorities, expiry and dead letters, and which queues it has room for.
+%% Returns whether this member adapts priorities, expiry and dead letters, and which queues it has room for. From
+%% RabbitMQ 4.4 on, the declarations of STOMP pass no interceptor, and would be refused for lacking an added argument.
 abilities() ->
-    #{adapts => rmqcluster_priorities:is_supported(), lasting => has_room(lasting), expiring => has_room(expiring)}.
+    #{adapts => rmqcluster_priorities:is_supported(), may_add => whereis(rabbit_stomp_sup) =:= undefined,
+      lasting => has_room(lasting), expiring => has_room(expiring)}.
 
 %% Tells whether another replica fits into this member's memory. Idle replicas may take half of what the broker can use
 %% before its alarm. The memory in use does not count: a passing backlog must not leave a queue with one copy for good.
