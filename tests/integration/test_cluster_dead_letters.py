@@ -1,6 +1,7 @@
 """An untyped queue keeps its dead letters until they have arrived, and its clients notice nothing else of that."""
 
 import time
+from itertools import islice
 
 import pytest
 
@@ -11,7 +12,7 @@ from tests.support.common import PATIENCE_SECONDS, wait_until
 
 TO_DEAD = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
 AT_ONCE = {"x-message-ttl": 0}
-MANY = 100  # more than a queue sends at a time
+MANY = 300  # more than a queue sends at a time
 QUEUE = f'element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"{VHOST}">>, queue, <<"%s">>)))'
 HELD = f"element(2, ra:local_query(amqqueue:get_pid({QUEUE}), {{rabbit_fifo, query_stat_dlx, []}}))"
 REPLICAS = f"[{{element(1, amqqueue:get_pid({QUEUE})), Node}} || Node <- [node() | nodes()]]"
@@ -44,8 +45,11 @@ def await_none_held(site, queue):
 
 def publish(channel, exchange, key, count):
     bodies = [b"%d" % number for number in range(count)]
-    for body in bodies:
-        channel.basic_publish(exchange, key, body)
+    with channel.connection.channel() as publisher:
+        publisher.tx_select()  # One commit is quicker than a confirm for each.
+        for body in bodies:
+            publisher.basic_publish(exchange, key, body)
+        publisher.tx_commit()
     return bodies
 
 
@@ -72,6 +76,22 @@ def test_only_queues_for_which_nothing_else_changes_keep_their_dead_letters(adap
     assert keeps_dead_letters(site) == set(keeping)
     site.api.send("DELETE", api_path("policies", VHOST, "route"))
     assert keeps_dead_letters(site) == {"plain", "refusing"}
+
+
+def test_a_converted_queue_keeps_its_dead_letters_until_it_gets_a_limit(adapting_site):
+    site, convert = adapting_site, ("convert", "source", "--vhost", VHOST, "--yes")
+    with site.connection() as connection:
+        connection.channel().queue_declare("source", durable=True, arguments=TO_DEAD | {"x-queue-type": "classic"})
+
+    site.cluster.ask(1, *convert)
+    assert keeps_dead_letters(site) == {"source"}
+    site.cluster.ask(1, *convert, "--set", "x-max-length=5")
+    assert site.queues()["source"]["arguments"].keys() == {
+        *TO_DEAD,
+        "x-max-length",
+        "x-queue-type",
+        "x-rmqcluster-untyped",
+    }
 
 
 def test_dead_letters_without_a_route_are_dropped_and_hold_up_no_other(adapting_site):
@@ -122,8 +142,7 @@ def test_dead_letters_outlast_the_deletion_or_purge_that_follows_them(adapting_s
     channel.queue_declare("dead", durable=True)
     channel.queue_declare("source", durable=True, arguments=TO_DEAD)
     bodies = publish(channel, "", "source", MANY)
-    for _ in bodies:
-        channel.basic_get("source")
+    assert len(list(islice(channel.consume("source"), MANY))) == MANY
 
     channel.basic_nack(0, multiple=True, requeue=False)
     assert getattr(channel, method)("source").method.message_count == 0

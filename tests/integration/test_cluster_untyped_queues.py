@@ -266,6 +266,19 @@ def test_a_consumer_with_two_prefetches_holds_what_it_holds_where_classic_is_the
     wait_until(lambda: ready(channel, "quorum") == ready(reference, "classic"), PATIENCE_SECONDS, "both hold as many")
 
 
+def test_a_channel_finds_what_it_has_just_published_without_confirms(site):
+    site.channel().queue_declare("own", durable=True)
+    for turn in range(3):
+        channel = site.channel(turn, confirms=False)
+        for _ in range(10):
+            channel.basic_publish("", "own", b"got")
+            assert channel.basic_get("own", auto_ack=True)[2] == b"got"
+            channel.basic_publish("", "own", b"counted")
+            assert channel.queue_declare("own", passive=True).method.message_count == 1
+            channel.basic_publish("", "own", b"purged")
+            assert channel.queue_purge("own").method.message_count == 2
+
+
 def test_a_prefetch_does_not_hold_back_a_consumer_that_acknowledges_nothing(site):
     consumer, publisher = site.channel(), site.channel(1, confirms=False)
     consumer.queue_declare("latest", durable=True, arguments={"x-max-length": 1})

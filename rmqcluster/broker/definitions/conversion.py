@@ -224,7 +224,8 @@ def _queue_line(queue: QueueConversion) -> str:
     new = queue.arguments
     changes = [f"{queue.old_type} -> {new[TYPE]}" if new[TYPE] != queue.old_type else f"stays {queue.old_type}"]
     changes += [f"set {key}={as_text(value)}" for key, value in new.items() if key != TYPE and old.get(key) != value]
-    changes += [f"remove {key}" for key in old if key not in new]
+    # The broker keeps `x-max-priority` under another name (`own_arguments.py`).
+    changes += [f"remove {key}" for key in old if key not in new and key != "x-max-priority"]
     backlog = quantity(queue.messages, "message")
     return f"{queue.vhost} {queue.name}: {', '.join(changes)} ({backlog}, {mebibytes(queue.bytes, 1)})"
 

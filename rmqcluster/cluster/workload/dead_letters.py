@@ -46,7 +46,7 @@ def findings(check: Check) -> Findings:
 def _held(check: Check, queue: QueueSample, dead_end: DeadEnd) -> WorkloadWarning:
     text = (
         f"The {words.subject(queue.subject)} holds {quantity(queue.held_dead_letters, 'dead letter')}, and cannot "
-        f"pass on the oldest: {dead_ends.reason(dead_end)}. Once 32 are stuck, all others wait behind them. "
+        f"pass on the oldest: {dead_ends.reason(dead_end)}. Once a batch is stuck, all others wait behind them. "
         "They count towards its length limit, at which publishers are refused."
     )
     remedy = (*dead_ends.remedy(check.sample, queue, dead_end), dead_ends.KEEP_THE_STRATEGY)

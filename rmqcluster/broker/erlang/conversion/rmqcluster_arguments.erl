@@ -21,8 +21,13 @@ with_table(#{<<"vhost">> := VHost, <<"name">> := Name, <<"arguments">> := Wanted
 with_own(Old, Declared) ->
     Maximum = [Field || {<<"x-max-priority">>, _, _} = Field <- amqqueue:get_arguments(Old)]
         ++ rmqcluster_priorities:as_declared(Old),
-    Added = [Field || rmqcluster_untyped:added(Old) =/= [],
-                      Field <- rmqcluster_dead_letters:additions(amqqueue:set_arguments(Old, Declared))],
+    MayAdd = case amqqueue:get_type(Old) of
+        rabbit_classic_queue ->
+            rmqcluster_dead_letters:may_add() andalso rmqcluster_untyped:is_default(amqqueue:get_vhost(Old));
+        _ -> rmqcluster_untyped:added(Old) =/= []
+    end,
+    New = rabbit_policy:set(rmqcluster_untyped:record(amqqueue:get_name(Old), Declared, rabbit_quorum_queue)),
+    Added = [Field || MayAdd, Field <- rmqcluster_dead_letters:additions(New)],
     Arguments = rmqcluster_untyped:with_additions(Added, Declared) ++ rmqcluster_priorities:renamed(Maximum),
     case amqqueue:get_type(Old) =:= rabbit_classic_queue orelse rmqcluster_untyped:is_marked(Old) of
         true -> rmqcluster_untyped:marked(Arguments);

@@ -1,7 +1,7 @@
 %% The part of the meter that counts this broker's dead letters, and finds out why a queue holds some back.
 %%
 %% With the strategy at-least-once, a quorum queue keeps each dead letter until its targets have confirmed it. A worker
-%% process forwards them, 32 at a time, so that many undeliverable ones hold up all others.
+%% process forwards them, in batches, so a batch of undeliverable ones holds up all others.
 -module(rmqcluster_meter_dead_letters).
 -export([totals/1, since/2, with_blockages/2]).
 -import(rmqcluster_meter_tools, [now_ms/0, attempt/1, setting/2]).

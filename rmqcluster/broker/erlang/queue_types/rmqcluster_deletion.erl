@@ -1,6 +1,6 @@
 %% Lets a client delete an untyped queue (shared/rmqcluster_untyped.erl) if it is empty or unused. A quorum queue
 %% answers either condition by closing the connection, so they are checked here, and then left out.
-%% A deletion or a purge also waits for the dead letters that the queue is still sending, which would go with it.
+%% A deletion or a purge waits for the channel's own messages, and for the dead letters that the queue is still sending.
 %%
 %% A message that another channel publishes between the check and the deletion fares like one that comes just after it.
 -module(rmqcluster_deletion).
@@ -14,14 +14,14 @@ answer_ms() -> 5000.
 %% Returns the method that the channel is to handle in place of this one, or {refused, Error}. It fails if the queue
 %% does not answer.
 checked(#'queue.purge'{queue = Name} = Method, VHost, _) ->
-    await_dead_letters(rabbit_misc:r(VHost, queue, Name)),
+    await_messages(rabbit_misc:r(VHost, queue, Name)),
     Method;
 checked(#'queue.delete'{queue = Name, if_unused = false, if_empty = false} = Method, VHost, _) ->
-    await_dead_letters(rabbit_misc:r(VHost, queue, Name)),
+    await_messages(rabbit_misc:r(VHost, queue, Name)),
     Method;
 checked(#'queue.delete'{queue = Name, if_unused = IfUnused, if_empty = IfEmpty} = Method, VHost, User) ->
     Resource = rabbit_misc:r(VHost, queue, Name),
-    await_dead_letters(Resource),
+    await_messages(Resource),
     Queue = rmqcluster_creation:untyped(Resource),
     %% RabbitMQ is to refuse an account that may not delete the queue, before that learns anything about it.
     case Queue =/= none andalso (catch rabbit_access_control:check_resource_access(User, Resource, configure, #{})) of
@@ -38,7 +38,8 @@ checked(#'queue.delete'{queue = Name, if_unused = IfUnused, if_empty = IfEmpty} 
         _ -> Method
     end.
 
-await_dead_letters(Resource) ->
+await_messages(Resource) ->
+    rmqcluster_own_messages:await(Resource),
     Queue = rmqcluster_creation:untyped(Resource),
     Queue =/= none andalso rmqcluster_untyped:added(Queue) =/= []
         andalso rmqcluster_dead_letters:await_sent(settled_leader(Queue)).
@@ -46,15 +47,4 @@ await_dead_letters(Resource) ->
 refused(Format, Resource) ->
     {refused, rabbit_misc:amqp_error(precondition_failed, Format, [rabbit_misc:rs(Resource)], none)}.
 
-%% Returns the queue's leader, once it has applied what this channel has published. Messages wait in a line of low
-%% priority, which a query would overtake. So a command without effect follows them there.
-settled_leader(Queue) ->
-    {ok, _, Leader} = ra:members(amqqueue:get_pid(Queue), answer_ms()),
-    {_, Monitor} = spawn_monitor(fun() ->
-        ok = ra:pipeline_command(Leader, rabbit_fifo:make_purge_nodes([]), 1, low),
-        receive {'$gen_cast', {queue_event, _, {_, {Outcome, _}}}} -> exit(Outcome)
-        after answer_ms() -> exit(timeout)
-        end
-    end),
-    applied = receive {'DOWN', Monitor, _, _, Reason} -> Reason end,
-    Leader.
+settled_leader(Queue) -> rmqcluster_own_messages:settled_leader(Queue, answer_ms()).

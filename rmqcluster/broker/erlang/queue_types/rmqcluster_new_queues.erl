@@ -103,10 +103,9 @@ abilities_in_0_19(Members) ->
         _ -> #{is_mixed => true, adapts => false, lasting => Answer =/= {ok, false}, expiring => Answer =/= {ok, false}}
      end || Answer <- erpc:multicall(Members, rmqcluster_queue_types, has_room, [], answer_ms())].
 
-%% Returns whether this member adapts priorities, expiry and dead letters, and which queues it has room for. From
-%% RabbitMQ 4.4 on, the declarations of STOMP pass no interceptor, and would be refused for lacking an added argument.
+%% Returns whether this member adapts priorities, expiry and dead letters, and which queues it has room for.
 abilities() ->
-    #{adapts => rmqcluster_priorities:is_supported(), may_add => whereis(rabbit_stomp_sup) =:= undefined,
+    #{adapts => rmqcluster_priorities:is_supported(), may_add => rmqcluster_dead_letters:may_add(),
       lasting => has_room(lasting), expiring => has_room(expiring)}.
 
 %% Tells whether another replica fits into this member's memory. Idle replicas may take half of what the broker can use

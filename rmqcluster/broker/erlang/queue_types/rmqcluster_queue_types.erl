@@ -13,6 +13,7 @@
     {mfa, {rmqcluster_queue_types, install, []}}, {requires, core_initialized}, {enables, recovery}]}).
 
 -record('queue.declare', {ticket, queue, passive, durable, exclusive, auto_delete, nowait, arguments}).
+-record('basic.get', {ticket, queue, no_ack}).
 
 %% The boot step. It runs again whenever the application `rabbit` is started, which empties the registry.
 install() ->
@@ -32,6 +33,9 @@ install_adaptations() ->
     Ranking = [{rmqcluster_priorities, #{}}],
     ok = rabbit_msg_interceptor:remove(Ranking),
     ok = rabbit_msg_interceptor:add(Ranking),
+    %% With RabbitMQ's default of 32, a queue would send its dead letters several times slower than without confirms.
+    application:get_env(rabbit, dead_letter_worker_consumer_prefetch) =:= {ok, 32}
+        andalso application:set_env(rabbit, dead_letter_worker_consumer_prefetch, 256),
     rmqcluster_sweeper:start().
 
 %% Rolling update from 0.19.0: its members ask this before they create a queue.
@@ -47,10 +51,10 @@ init(Channel) -> {catch rabbit_channel:get_vhost(Channel), catch rabbit_channel:
 
 intercept(Method, Content, Client) ->
     case element(1, Method) of
-        'basic.publish' -> rmqcluster_transactions:published(), {Method, Content};
+        'basic.publish' -> rmqcluster_transactions:published(), rmqcluster_own_messages:published(), {Method, Content};
         'tx.commit' -> rmqcluster_transactions:committed(), {Method, Content};
         Name when Name =:= 'queue.declare'; Name =:= 'queue.delete'; Name =:= 'queue.purge'; Name =:= 'tx.select';
-                  Name =:= 'basic.qos'; Name =:= 'basic.consume'; Name =:= 'basic.cancel' ->
+                  Name =:= 'basic.qos'; Name =:= 'basic.consume'; Name =:= 'basic.cancel'; Name =:= 'basic.get' ->
             {checked(Method, Client), Content};
         _ -> {Method, Content}
     end.
@@ -58,7 +62,7 @@ intercept(Method, Content, Client) ->
 %% Returns the method that the channel is to handle, or closes the channel.
 checked(Method, {VHost, User}) ->
     %% Asking for the default fails while the vhost is being deleted.
-    case (catch defaults_to_quorum(VHost)) =:= true andalso adapted(Method, VHost, User) of
+    case (catch rmqcluster_untyped:is_default(VHost)) =:= true andalso adapted(Method, VHost, User) of
         false -> Method;
         {refused, Error} -> rabbit_misc:protocol_error(Error);
         Adapted -> Adapted
@@ -71,6 +75,7 @@ adapted(Method, VHost, User) ->
             'queue.delete' -> rmqcluster_deletion:checked(Method, VHost, User);
             'queue.purge' -> rmqcluster_deletion:checked(Method, VHost, User);
             'basic.consume' -> rmqcluster_exclusive:admitted(rmqcluster_prefetch:adapted(Method, VHost), VHost);
+            'basic.get' -> rmqcluster_own_messages:await(rabbit_misc:r(VHost, queue, Method#'basic.get'.queue)), Method;
             'tx.select' -> rmqcluster_transactions:selected(), Method;
             _ -> rmqcluster_prefetch:adapted(Method, VHost)
         end
@@ -79,14 +84,11 @@ adapted(Method, VHost, User) ->
         Method
     end.
 
-defaults_to_quorum(VHost) ->
-    Arguments = rabbit_amqqueue:augment_declare_args(VHost, true, false, false, []),
-    rabbit_amqqueue:get_queue_type(Arguments) =:= rabbit_quorum_queue.
-
 %% Adds a type to a declaration, unless it names one or is to get the default. RabbitMQ itself makes a transient,
 %% exclusive or auto-delete queue classic.
 declared(#'queue.declare'{passive = true} = Method, VHost, _) ->
     postpone_expiry(rmqcluster_creation:started(resource(Method, VHost))),
+    rmqcluster_own_messages:await(resource(Method, VHost)),
     Method;
 declared(#'queue.declare'{durable = true, exclusive = false, auto_delete = false} = Method, VHost, User) ->
     {Resource, Arguments} = {resource(Method, VHost), Method#'queue.declare'.arguments},

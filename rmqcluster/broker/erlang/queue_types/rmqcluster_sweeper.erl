@@ -1,5 +1,5 @@
 %% Keeps dead letters moving from the queues to which shared/rmqcluster_dead_letters.erl has added its arguments. Each
-%% has a *worker* on its leader's member, which sends 32 at a time. It would hold one that has no route for ever, and
+%% has a *worker* on its leader's member, which sends them in batches. It would hold one that has no route for ever, and
 %% try one that was refused again only after three minutes. All others would wait behind them.
 %%
 %% So a process on each member visits the workers that have been busy, and changes their state. A dead letter without a

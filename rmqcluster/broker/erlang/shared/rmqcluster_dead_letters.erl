@@ -5,7 +5,7 @@
 %% a queue with a limit does not get them, and a queue loses them when a policy gives it one.
 %% queue_types/rmqcluster_sweeper.erl deals with the dead letters that no queue takes.
 -module(rmqcluster_dead_letters).
--export([additions/1, withdraw_for/1, await_sent/1]).
+-export([may_add/0, additions/1, withdraw_for/1, await_sent/1]).
 
 strategy() -> {<<"x-dead-letter-strategy">>, longstr, <<"at-least-once">>}.
 overflow() -> {<<"x-overflow">>, longstr, <<"reject-publish">>}.
@@ -13,6 +13,10 @@ overflow() -> {<<"x-overflow">>, longstr, <<"reject-publish">>}.
 answer_ms() -> 1000.
 patience_ms() -> 1000.
 poll_ms() -> 5.
+
+%% Tells whether this member can keep the arguments from its clients. From RabbitMQ 4.4 on, the declarations of STOMP
+%% pass no interceptor, and would be refused for lacking them.
+may_add() -> rmqcluster_priorities:is_supported() andalso whereis(rabbit_stomp_sup) =:= undefined.
 
 %% Returns the arguments to add for a queue that is about to be created.
 additions(Queue) ->

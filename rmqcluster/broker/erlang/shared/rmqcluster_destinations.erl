@@ -1,7 +1,7 @@
 %% Finds the queues that a message may reach, without sending it anywhere. RabbitMQ's own routing would not do: an
 %% exchange of a plugin may store the message that it routes, or choose by chance.
 -module(rmqcluster_destinations).
--export([of_exchange/3, with_dead_letters/2]).
+-export([of_exchange/3, of_dead_letters/2]).
 
 %% Returns the records of the queues to which the exchange with this name may route the message.
 of_exchange(VHost, Name, Message) ->
@@ -35,20 +35,22 @@ with_alternate(Exchange, []) ->
 with_alternate(_, Destinations) ->
     Destinations.
 
-%% Returns these queues, and those to which the message may be dead-lettered from them in any number of steps.
-with_dead_letters(Queues, Message) -> maps:values(followed(Queues, Message, #{})).
+%% Returns the other queues to which the message may be dead-lettered from these, in any number of steps.
+of_dead_letters(Queues, Message) -> followed([{Queue, Message} || Queue <- Queues], names(Queues)).
 
-followed(Queues, Message, Found) -> lists:foldl(fun(Queue, Sum) -> follow(Queue, Message, Sum) end, Found, Queues).
-
-follow(Queue, Message, Found) ->
-    {resource, VHost, _, Name} = amqqueue:get_name(Queue),
-    case is_map_key(Name, Found) orelse rmqcluster_queue_records:setting(<<"dead-letter-exchange">>, Queue) of
-        true -> Found;
-        undefined -> Found#{Name => Queue};
+followed([], _) ->
+    [];
+followed([{Queue, Message} | Rest], Seen) ->
+    case rmqcluster_queue_records:setting(<<"dead-letter-exchange">>, Queue) of
+        undefined -> followed(Rest, Seen);
         Exchange ->
             Dead = case rmqcluster_queue_records:setting(<<"dead-letter-routing-key">>, Queue) of
                 undefined -> Message;
                 Key -> mc:set_annotation(rk, [Key], Message)
             end,
-            followed(of_exchange(VHost, Exchange, Dead), Dead, Found#{Name => Queue})
+            Targets = of_exchange(amqqueue:get_vhost(Queue), Exchange, Dead),
+            New = [Target || Target <- Targets, not lists:member(amqqueue:get_name(Target), Seen)],
+            New ++ followed([{Target, Dead} || Target <- New] ++ Rest, names(New) ++ Seen)
     end.
+
+names(Queues) -> lists:map(fun amqqueue:get_name/1, Queues).

@@ -40,10 +40,21 @@ servers(Queue) ->
 
 %% Tells whether it is too late to keep this expiring queue. If its time is nearly up, this postpones that first.
 is_being_deleted(Queue) ->
-    case time_left(Queue) of
-        Left when is_integer(Left) -> Left < margin_ms() andalso is_gone_after_postponing(Queue, Left);
+    Servers = servers(Queue),
+    %% A replica on this member answers even while the leader is frozen. If it lags, the time only seems shorter.
+    Server = hd([Local || {_, Node} = Local <- Servers, Node =:= node()] ++ Servers),
+    case rmqcluster_fifo:idle_since(Server, margin_ms()) of
         stopped -> postpone_now(Queue) =:= gone;
-        unknown -> false
+        unknown -> false;
+        Since ->
+            Left = Since + lifetime(Queue) - erlang:system_time(millisecond),
+            Left < margin_ms() andalso not has_consumers(Server) andalso is_gone_after_postponing(Queue, Left)
+    end.
+
+has_consumers(Server) ->
+    case ra:local_query(Server, {rabbit_fifo, query_consumer_count, []}, margin_ms()) of
+        {ok, {_, Count}, _} -> Count > 0;
+        _ -> false
     end.
 
 is_gone_after_postponing(Queue, Left) ->
@@ -51,14 +62,4 @@ is_gone_after_postponing(Queue, Left) ->
     case Outcome =:= ok andalso Microseconds div 1000 >= Left of
         true -> timer:sleep(deletion_ms()), postpone_now(Queue) =:= gone;
         false -> Outcome =:= gone
-    end.
-
-%% A replica on this member answers even while the leader is frozen. If it lags, the time only seems shorter.
-time_left(Queue) ->
-    Servers = servers(Queue),
-    Server = hd([Local || {_, Node} = Local <- Servers, Node =:= node()] ++ Servers),
-    case rmqcluster_fifo:idle_since(Server, margin_ms()) of
-        in_use -> margin_ms();
-        Since when is_integer(Since) -> Since + lifetime(Queue) - erlang:system_time(millisecond);
-        Other -> Other
     end.

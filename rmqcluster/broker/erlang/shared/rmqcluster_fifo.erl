@@ -75,14 +75,12 @@ dead({rabbit_fifo_dlx, Consumer, Discards, _, _, _}) ->
 
 has_consumers(State) -> map_size(element(10, State)) > 0 orelse element(15, State) =/= [].
 
-%% Asks a replica for the system time from which its queue's expiry counts. Returns `in_use` if it has a consumer,
+%% Asks a replica for the system time at which its queue was last used, not counting its present consumers. Returns
 %% `stopped` if it does not run, or `unknown`. The replica runs only what every member has.
 idle_since(Server, TimeoutMs) ->
-    Ask = fun(Query) -> ra:local_query(Server, Query, TimeoutMs) end,
-    case {Ask({erlang, element, [16]}), Ask({rabbit_fifo, query_consumer_count, []})} of
-        {{ok, {_, Time}, _}, {ok, {_, 0}, _}} when is_integer(Time) -> Time;
-        {{ok, _, _}, {ok, {_, Consumers}, _}} when is_integer(Consumers), Consumers > 0 -> in_use;
-        {_, {error, _}} -> stopped;
+    case ra:local_query(Server, {erlang, element, [16]}, TimeoutMs) of
+        {ok, {_, Time}, _} when is_integer(Time) -> Time;
+        {error, _} -> stopped;
         _ -> unknown
     end.
 

@@ -62,11 +62,12 @@ as_published(Message) ->
 
 %% Returns the highest priority that counts, or `false` if the message is to keep its own.
 maximum(Queues, Message) ->
-    Uses = lists:usort(lists:map(fun use/1, rmqcluster_destinations:with_dead_letters(Queues, Message))) -- [none],
-    case lists:partition(fun is_integer/1, Uses) of
+    Direct = lists:map(fun use/1, Queues),
+    Uses = Direct ++ lists:map(fun use/1, rmqcluster_destinations:of_dead_letters(Queues, Message)),
+    case lists:partition(fun is_integer/1, lists:usort(Uses) -- [none]) of
         {[], _} -> false;
         {[0], [_ | _]} -> false;
-        {Maxima, _} -> not lists:member(classic, lists:map(fun use/1, Queues)) andalso lists:max(Maxima)
+        {Maxima, _} -> not lists:member(classic, Direct) andalso lists:max(Maxima)
     end.
 
 %% Returns the maximum of a queue that takes ranks, the type of one that orders by priorities, or `none`.

@@ -6,7 +6,7 @@
 %% queues. An untyped queue is to get that policy's settings all the same, unless the operator has given it a policy
 %% that only quorum queues can have. In the functions, Policies are those of the queue's vhost.
 -module(rmqcluster_untyped).
--export([marked/1, is_marked/1, announce/1, names/0, record/3, is_derived/1, derived_prefix/0]).
+-export([is_default/1, marked/1, is_marked/1, announce/1, names/0, record/3, is_derived/1, derived_prefix/0]).
 -export([with_additions/2, added/1, without_additions/1, without_own/1]).
 -export([may_differ/1, needs_classic/3, correction/2]).
 
@@ -16,6 +16,11 @@ derived_prefix() -> <<"rmqcluster-untyped">>.
 is_derived(Policy) -> is_named(derived_prefix(), Policy).
 
 is_named(Prefix, Policy) -> string:prefix(proplists:get_value(name, Policy), Prefix) =/= nomatch.
+
+%% Tells whether quorum is the vhost's default type. Only there do the members adapt their clients' methods.
+is_default(VHost) ->
+    Arguments = rabbit_amqqueue:augment_declare_args(VHost, true, false, false, []),
+    rabbit_amqqueue:get_queue_type(Arguments) =:= rabbit_quorum_queue.
 
 mark() -> <<"x-rmqcluster-untyped">>.  % as in broker/definitions/own_arguments.py
 
