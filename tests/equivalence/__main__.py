@@ -6,13 +6,15 @@ import signal
 import sys
 import time
 from contextlib import nullcontext
-from itertools import takewhile
+from itertools import count, takewhile
 from pathlib import Path
 
 from tests.equivalence import brokers
 from tests.equivalence.generator import PARTS, generate
 from tests.equivalence.judge import LANES, new_judge
 from tests.equivalence.steps import parse
+
+PROGRESS_PROGRAMS = 500
 
 
 def seeds(text):
@@ -44,13 +46,21 @@ async def main(asked, alone, ours):
         programs = [(str(file), parse(file.read_text())) for file in asked.program]
     else:
         programs = ((f"seed {seed}", generate(seed, PARTS.keys() - asked.without)) for seed in asked.seeds)
-    began = time.monotonic()
+    began, finished = time.monotonic(), count(1)
     async with new_judge(alone, ours, asked.lanes) as judge:
+
+        async def examine(name, program):
+            for failure in await judge.examine(name, program):
+                print(failure.heading, flush=True)
+            if name in judge.report.undecided:
+                print(f"{name}: undecided, {judge.report.undecided[name]}", flush=True)
+            if next(finished) % PROGRESS_PROGRAMS == 0:
+                print(f"\nSo far, at {name} after {time.monotonic() - began:.0f} s: {judge.report}\n", flush=True)
 
         async def print_shrunk(failure):
             print(f"\n{await judge.shrunk(failure)}", flush=True)
 
-        await judge.each(judge.examine, takewhile(lambda _: time.monotonic() - began < 60 * asked.minutes, programs))
+        await judge.each(examine, takewhile(lambda _: time.monotonic() - began < 60 * asked.minutes, programs))
         print(f"{judge.report}\nin {time.monotonic() - began:.0f} s", flush=True)
         await judge.each(print_shrunk, zip(judge.examples(asked.shrink)))
         for failure in [] if asked.shrink else judge.examples(1):

@@ -7,22 +7,24 @@ that file for `python -m tests.equivalence --brokers FILE`.
 import argparse
 import json
 import os
+import shutil
 import signal
+import tempfile
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-import httpx
-
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.deploy.demo import rabbitmq, tcp_ports
 from tests.support import stock
-from tests.support.clusters.cluster import HOST, Cluster
-from tests.support.common import PATIENCE_SECONDS
+from tests.support.clusters.cluster import Cluster
 
 # A new cluster permits these queues. RabbitMQ 4.3 alone refuses them, which would leave nothing to compare.
 SETTINGS_ALONE = ("deprecated_features.permit.transient_nonexcl_queues = true",)
+# These only save time: nobody reads its statistics, or its line for each connection.
+SETTINGS_ALONE += ("management_agent.disable_metrics_collector = true", "log.connection.level = error")
 SETTINGS_OF_NEW_CLUSTER = {"RMQCLUSTER_QUORUM_VHOSTS": "all"}  # `init` and `demo` choose it, but `Cluster` does not
+MEMORY, MEMORY_BYTES = Path("/dev/shm"), 4 * 2**30
 
 
 @dataclass(frozen=True)
@@ -31,15 +33,6 @@ class Broker:
     management_port: int
     user: str
     password: str
-
-    def management(self):
-        return httpx.AsyncClient(
-            base_url=f"http://{HOST}:{self.management_port}/api/",
-            auth=(self.user, self.password),
-            timeout=PATIENCE_SECONDS,
-            trust_env=False,
-            limits=httpx.Limits(max_keepalive_connections=0),  # The broker may close an idle one just as it is used.
-        )
 
 
 @contextmanager
@@ -66,6 +59,8 @@ def prepare_program():
     """Does for a program what `conftest.py` does for the tests, and lets SIGTERM stop the brokers."""
     if ports := os.environ.get("TEST_PORTS"):
         tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
+    if "TMPDIR" not in os.environ and MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > MEMORY_BYTES:
+        tempfile.tempdir = str(MEMORY)  # Each look waits for a quorum queue's disk.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     print(f"RabbitMQ {rabbitmq.activate().version}", flush=True)
 

@@ -6,15 +6,13 @@ from collections import Counter, defaultdict
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 
-import httpx
-
 from tests.equivalence.observations import Aspect
 from tests.equivalence.place import new_place
 from tests.equivalence.shrinking import shrink
-from tests.equivalence.steps import TooSlow
 from tests.equivalence.trial import END, Finding, Trial
+from tests.equivalence.wire import TooSlow
 
-LANES = 6  # programs that run at once
+LANES = 16  # programs that run at once
 QUIET_SECONDS, QUIET_SECONDS_OF_SHRINKING = 2.0, 0.2
 REPEATS = 2  # of a program that has shown a difference
 SHOWN_DIFFERENCES, SHOWN_CHARACTERS = 5, 400
@@ -27,10 +25,13 @@ class Failure:
     finding: Finding
     is_steady: bool  # whether each run has shown it
 
+    @property
+    def heading(self):
+        return f"{self.name}: {self.finding.kind}{'' if self.is_steady else ' (not in every run)'}"
+
     def __str__(self):
         """Returns the program and its differences, as a file that `--program` can run."""
-        finding = self.finding
-        lines = [f"# {self.name}: {finding.kind}{'' if self.is_steady else ' (not in every run)'}"]
+        finding, lines = self.finding, [f"# {self.heading}"]
         lines += map(repr, self.program[: finding.position + 1])
         notes = ["When the queues are emptied:"] if finding.title == END else []
         for one in finding.differences[:SHOWN_DIFFERENCES]:
@@ -83,7 +84,7 @@ class Judge:
         places = await self._free.get()
         try:
             for _ in range(1 + REPEATS):
-                with suppress(TooSlow, httpx.RemoteProtocolError):  # A broker hangs up on a request that stalls.
+                with suppress(TooSlow):
                     return await Trial(places, program, quiet_seconds).run()
             return None
         finally:
@@ -102,20 +103,27 @@ class Judge:
                 tasks.create_task(work())
 
     async def examine(self, name, program):
-        """Adds a program to the report. A difference counts if RabbitMQ alone does the same in each run."""
+        """Adds a program to the report. A difference counts if RabbitMQ alone does the same in each run.
+
+        Returns its failures.
+        """
         report, first = self.report, await self._run(program)
         report.programs += 1
         repeats = [await self._run(program) for _ in range(REPEATS)] if first and first.findings else []
         if first is None or not all(repeat and _is_alike_alone(first, repeat) for repeat in repeats):
             report.undecided[name] = [finding.kind for finding in first.findings] if first else "too slow"
-            return
+            return []
         report.steps += len(program)
         report.compared_steps += min(len(program), len(first.outlines))
         report.allowed.update(first.allowed)
         report.queue_types += first.queue_types
-        for finding in first.findings:
-            is_steady = all(_finding_of(repeat, finding.kind) for repeat in repeats)
-            report.failures[finding.kind].append(Failure(name, program, finding, is_steady))
+        failures = [
+            Failure(name, program, finding, all(_finding_of(repeat, finding.kind) for repeat in repeats))
+            for finding in first.findings
+        ]
+        for failure in failures:
+            report.failures[failure.finding.kind].append(failure)
+        return failures
 
     async def shrunk(self, failure):
         """Returns the failure with a smaller program, or as it is if that one does not fail again."""

@@ -1,9 +1,10 @@
 """A virtual host on one broker, in which programs run one after the other."""
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 
 from pika import spec
 
+from tests.equivalence.management import Management
 from tests.equivalence.wire import Connection
 
 FENCE = "fence"
@@ -12,7 +13,9 @@ FENCE = "fence"
 class Place:
     def __init__(self, broker, vhost, management):
         self.broker, self.vhost, self.management = broker, vhost, management
-        self.fences = []  # a channel through each member
+        self.fences = []  # a channel through each member, if there are quorum queues
+        # Opening a connection costs as much as fifty methods, so a program takes over those of the one before.
+        self.connections, self.probes = {}, {}
 
     async def await_log(self):
         """Returns once each member has written what its quorum queues were sent before.
@@ -24,27 +27,28 @@ class Place:
 
     async def queues(self, column):
         """Returns this column for each queue of a program, by its name."""
-        answer = await self.management.get(f"queues/{self.vhost}?disable_stats=true&columns=name,{column}")
-        return {row["name"]: row[column] for row in answer.raise_for_status().json() if row["name"] != FENCE}
+        rows = await self.management.require("GET", f"queues/{self.vhost}?disable_stats=true&columns=name,{column}")
+        return {row["name"]: row[column] for row in rows if row["name"] != FENCE}
 
 
 @asynccontextmanager
 async def new_place(broker, vhost, default_type):
     """Checks that a plain durable queue gets this type: two brokers that are alike would pass any comparison."""
-    async with broker.management() as management:
+    with closing(Management(broker)) as management:
         place, connections = Place(broker, vhost, management), []
-        (await management.put(f"vhosts/{vhost}", json={})).raise_for_status()
+        await management.require("PUT", f"vhosts/{vhost}", {})
         try:
             rights = dict.fromkeys(("configure", "write", "read"), ".*")
-            (await management.put(f"permissions/{vhost}/{broker.user}", json=rights)).raise_for_status()
+            await management.require("PUT", f"permissions/{vhost}/{broker.user}", rights)
             for member in range(len(broker.amqp_ports)):
                 connections.append(await Connection.open(broker, member, vhost))
-                place.fences.append(await connections[-1].channel())
-            await place.fences[0].call(spec.Queue.Declare(queue=FENCE, durable=True))
-            fence = (await management.get(f"queues/{vhost}/{FENCE}?disable_stats=true")).raise_for_status().json()
+            channels = [await connection.channel() for connection in connections]
+            await channels[0].call(spec.Queue.Declare(queue=FENCE, durable=True))
+            fence = await management.require("GET", f"queues/{vhost}/{FENCE}?disable_stats=true")
             assert fence["type"] == default_type, f"a plain queue is {fence['type']}, and should be {default_type}"
+            place.fences = channels if default_type == "quorum" else []
             yield place
         finally:
-            for connection in connections:
+            for connection in [*connections, *place.connections.values()]:
                 await connection.close()
-            await management.delete(f"vhosts/{vhost}")
+            await management.request("DELETE", f"vhosts/{vhost}")

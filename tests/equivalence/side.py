@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pika import spec
 
 from tests.equivalence.observations import Aspect, Consumer, Delivery, Ledger, Observation
-from tests.equivalence.wire import BY_CLIENT, Channel, Closed, Connection
+from tests.equivalence.wire import BY_CLIENT, Channel, Closed, Connection, ping
 
 OWN_NAME = re.compile(r"[qe]\d|delay")  # the queues and exchanges of a program
 NOT_FOUND = 404
@@ -180,8 +180,8 @@ class Side:
         self.connections, self.channels = {}, {}
         self.queues = {}  # those that may exist -> the connection that may use it
         self.server_names = {}  # by the name in the program
-        self.to_delete = set()  # paths of the management API
-        self._probes = {}
+        self.exchanges, self.policies = set(), set()  # to delete: their names, and their paths in the management API
+        self.owners = set()  # the connections that may have an exclusive queue
 
     def on_broker(self, value):
         """Returns the value with the names that this run uses on the broker."""
@@ -205,9 +205,11 @@ class Side:
                 channel.forget_unconfirmed()
 
     async def connection(self, name):
-        if name not in self.connections or self.connections[name].control.closed:
-            self.connections[name] = await Connection.open(self.place.broker, ord(name) - ord("a"), self.place.vhost)
-        return self.connections[name]
+        kept = self.place.connections
+        if name not in kept or kept[name].control.closed:
+            kept[name] = await Connection.open(self.place.broker, ord(name) - ord("a"), self.place.vhost)
+        self.connections[name] = kept[name]
+        return kept[name]
 
     async def channel(self, name):
         """Returns this channel. Like a client library, it opens one that has ended again, in the same mode."""
@@ -229,30 +231,35 @@ class Side:
 
     async def look(self):
         """Lets the broker work off what it has got, counts the queues, and returns the outline of this step."""
-        await self._ping()
+        await ping(channel for channel in self.channels.values() if channel.has_sent)
         await self.place.await_log()
-        await asyncio.gather(*map(self._count, self.queues))
-        await self._ping()
+        await self._count_queues()
+        await ping(self.channels.values())
         self.seen.held = Counter(consumer for channel in self.open_channels() for consumer in channel.unsettled())
         self.seen.holders = Counter(queue for channel in self.open_channels() for queue in channel.holders())
         return self.seen.outline()
 
-    async def _ping(self):
-        await asyncio.gather(*(channel.ping() for channel in self.open_channels()))
+    async def _probe(self, queue, owner=OBSERVER):
+        """Returns a channel that is used for this queue alone, since an error closes it."""
+        connection, probe = await self.connection(owner), self.place.probes.get(queue)
+        if probe is None or probe.closed or probe.connection is not connection:
+            probe = self.place.probes[queue] = await connection.channel()
+        return probe
 
-    async def _count(self, queue):
-        if self.seen.values.get((Aspect.READY, queue)) == f"error {NOT_FOUND}":
-            return  # Only a later step can declare it again.
-        try:
-            connection = await self.connection(self.queues[queue])
-            probe = self._probes.get(queue)
-            if probe is None or probe.closed or probe.connection is not connection:
-                probe = self._probes[queue] = await connection.channel()
-            answer = await probe.call(spec.Queue.Declare(queue=self.on_broker(queue), passive=True))
-            ready, consumers = answer.message_count, answer.consumer_count
-        except Closed as closed:
-            ready, consumers = f"error {closed.code}", 0
-        self.seen.values |= {(Aspect.READY, queue): ready, (Aspect.CONSUMERS, queue): consumers}
+    async def _count_queues(self):
+        asked = []
+        for queue, owner in list(self.queues.items()):
+            if self.seen.values.get((Aspect.READY, queue)) != f"error {NOT_FOUND}":  # Only a later step can declare it.
+                probe = await self._probe(queue, owner)
+                probe.send(spec.Queue.Declare(queue=self.on_broker(queue), passive=True))
+                asked.append((queue, probe, probe.next_answer()))
+        for queue, probe, future in asked:
+            try:
+                answer = await probe.outcome_of(future)
+                ready, consumers = answer.message_count, answer.consumer_count
+            except Closed as closed:
+                ready, consumers = f"error {closed.code}", 0
+            self.seen.values |= {(Aspect.READY, queue): ready, (Aspect.CONSUMERS, queue): consumers}
 
     async def settings_from_policies(self):
         """Returns what the broker has applied to each queue, of the keys that every type of queue has."""
@@ -292,10 +299,16 @@ class Side:
 
     async def clean_up(self):
         """Removes all that the run has made, and returns how many queues of each type were left."""
-        await asyncio.gather(*(connection.close() for connection in self.connections.values()))
+        ending = [one for name, one in self.connections.items() if name in self.owners or one.is_worn]
+        await asyncio.gather(*(connection.close() for connection in ending))
+        await asyncio.gather(*(channel.close() for channel in self.open_channels()))
         queues = await self.place.queues("type")
-        for path in [*(f"queues/{self.place.vhost}/{name}" for name in queues), *self.to_delete]:
-            await self.place.management.delete(path)
+        deletions = [spec.Queue.Delete(queue=name) for name in queues]
+        for deletion in deletions + [spec.Exchange.Delete(exchange=name) for name in self.exchanges]:
+            with suppress(Closed):  # An exclusive queue is locked until it has gone by itself.
+                await (await self._probe("clean-up")).call(deletion)
+        for path in self.policies:
+            await self.place.management.request("DELETE", path)
         return Counter(queues.values())
 
 

@@ -14,17 +14,13 @@ from pika import spec
 
 from tests.equivalence.observations import Aspect, Consumer
 from tests.equivalence.side import OBSERVER, ClientChannel
-from tests.equivalence.wire import DROPPED, Closed, Connection
+from tests.equivalence.wire import DROPPED, Closed, Connection, TooSlow, ping
 
 SHORT_TTL_MS = 100  # After each step, the judge waits until it has passed. Any other TTL is 0, or outlasts the program.
 DELAY_QUEUE, DELAY_TTL_MS, DELAY_EXPIRES_MS = "delay", 1000, 2000
 TICK_SECONDS = 5  # how often a quorum queue checks whether it has expired
 
 step = dataclass(frozen=True, repr=False)
-
-
-class TooSlow(Exception):
-    """The machine has stalled in a step whose outcome depends on time."""
 
 
 @step
@@ -78,7 +74,7 @@ class Call(Step):
         group, name = self.method.split(".")
         method = getattr(getattr(spec, group), name)(**side.on_broker(self.values))
         if self.method == "Exchange.Declare":
-            side.to_delete.add(f"exchanges/{side.place.vhost}/{method.exchange}")
+            side.exchanges.add(method.exchange)
         if self.method == "Tx.Commit":
             side.note_answer(channel, await channel.commit())
         else:
@@ -106,6 +102,7 @@ class Declare(Step):
         name = "" if self.is_named_by_server else side.on_broker(self.queue)
         flags = self.passive, self.durable, self.exclusive, self.auto_delete, self.nowait and bool(name)
         side.queues.setdefault(self.queue, OBSERVER)
+        side.owners |= {self.channel[0]} if self.exclusive else set()
         answer = await channel.ask(spec.Queue.Declare(0, name, *flags, side.on_broker(self.arguments)))
         channel.last_declared = self.queue
         if self.is_named_by_server:
@@ -126,7 +123,7 @@ async def await_outcome(side, channel):
         side.note_answer(channel, await channel.commit())
     else:
         await channel.await_confirms()
-        await channel.ping()
+        await ping([channel])
 
 
 @step
@@ -305,14 +302,14 @@ class Policy(Step):
 
     async def perform(self, side):
         path = f"{'operator-' * self.is_of_operator}policies/{side.place.vhost}/{side.prefix}{self.name}"
-        side.to_delete.add(path)
+        side.policies.add(path)
         if self.definition:
             policy = {"pattern": f"^{side.prefix}({self.pattern})$", "definition": side.on_broker(self.definition)}
             policy |= {"priority": self.priority, "apply-to": self.apply_to}
-            answer = await side.place.management.put(path, json=policy)
+            status, _ = await side.place.management.request("PUT", path, policy)
         else:
-            answer = await side.place.management.delete(path)
-        side.seen.add(Aspect.ANSWERS, "management API", answer.status_code)
+            status, _ = await side.place.management.request("DELETE", path)
+        side.seen.add(Aspect.ANSWERS, "management API", status)
 
 
 @step

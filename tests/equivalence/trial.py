@@ -147,6 +147,8 @@ class Trial:
         before, quiet_looks, changed_at = None, 0, 0.0
         while True:
             outlines = await self._on_both(Side.look)
+            if not self._alone.ledger.published and is_reached():
+                return  # Without messages, nothing is on its way that a second look could find.
             if outlines != before:
                 before, quiet_looks, changed_at = outlines, 0, time.monotonic()
                 await asyncio.sleep(self._ttl_seconds)

@@ -27,12 +27,18 @@ class Closed(Exception):
         self.code, self.text, self.is_connection = code, text, is_connection
 
 
+class TooSlow(Exception):
+    """The machine has stalled at a moment at which the outcome depends on time."""
+
+
 class Channel:
     def __init__(self, connection, number):
         self.connection, self._number = connection, number
         self._waiting = deque()
         self._content = []  # the method, header and bodies of a message that is arriving
         self.closed = None
+        self.has_sent = False  # since its last ping
+        self._ping = frame.Method(number, spec.Channel.Flow(active=True)).marshal()
 
     def on_method(self, method, properties, body):
         """Is called for each method from the broker, before a caller gets it as its answer."""
@@ -47,31 +53,35 @@ class Channel:
         if properties is not None:
             frames.append(frame.Header(self._number, len(body), properties))
             frames += [frame.Body(self._number, body[at : at + BODY_BYTES]) for at in range(0, len(body), BODY_BYTES)]
-        self.connection.transport.write(b"".join(one.marshal() for one in frames))
+        self.connection.write(b"".join(one.marshal() for one in frames))
+        self.has_sent = True
 
     async def call(self, method):
         self.send(method)
-        return await self.answer()
+        return await self.outcome_of(self.next_answer())
 
-    async def answer(self):
+    def next_answer(self):
+        """Returns a future of the next answer that nobody waits for yet, or of a `Closed`."""
         self._waiting.append(asyncio.get_running_loop().create_future())
-        return await self.outcome_of(self._waiting[-1])
+        return self._waiting[-1]
 
     async def outcome_of(self, future):
         """Returns the future's result, and raises it if it is a `Closed`."""
-        try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                result = await asyncio.shield(future)
-        except TimeoutError:
-            self.connection.end(result := Closed(UNANSWERED, is_connection=True))
-        if isinstance(result, Closed):
+        if not future.done():
+            silence = Closed(UNANSWERED, is_connection=True)
+            timer = asyncio.get_running_loop().call_later(ANSWER_SECONDS, self.connection.end, silence)
+            try:
+                await future
+            finally:
+                timer.cancel()
+        if isinstance(result := future.result(), Closed):
             raise result
         return result
 
-    async def ping(self):
-        """Returns once the broker's channel has handled all that was sent on it, or has ended."""
-        with suppress(Closed):
-            await self.call(spec.Channel.Flow(active=True))
+    def send_ping(self):
+        self.connection.write(self._ping)
+        self.has_sent = False
+        return self.next_answer()
 
     async def close(self):
         with suppress(Closed):
@@ -83,7 +93,11 @@ class Channel:
             self.closed = closed
             self.on_close(closed)
             while self._waiting:
-                self._waiting.popleft().set_result(closed)
+                self._answer(closed)
+
+    def _answer(self, result):
+        if not (future := self._waiting.popleft()).cancelled():
+            future.set_result(result)
 
     def receive(self, received):
         if isinstance(received, frame.Method) and not spec.has_content(received.method.INDEX):
@@ -109,7 +123,14 @@ class Channel:
         else:
             self.on_method(method, properties, body)
             if self._waiting and not isinstance(method, UNSOLICITED):
-                self._waiting.popleft().set_result(method)
+                self._answer(method)
+
+
+async def ping(channels):
+    """Returns once the broker has handled all that was sent on these channels, or has ended them."""
+    for channel, answer in [(one, one.send_ping()) for one in channels if not one.closed]:
+        with suppress(Closed):
+            await channel.outcome_of(answer)
 
 
 class Connection(asyncio.Protocol):
@@ -117,6 +138,23 @@ class Connection(asyncio.Protocol):
         self.control = Channel(self, 0)
         self._channels = [self.control]  # by number; none is used twice
         self._buffer = b""
+        self._unsent = []
+
+    @property
+    def is_worn(self):
+        """Whether another program might use up its channel numbers, of which a broker allows 2,047."""
+        return len(self._channels) > 500
+
+    def write(self, data):
+        """Sends all that is written in one turn of the event loop at once, which saves both ends system calls."""
+        if not self._unsent:
+            asyncio.get_running_loop().call_soon(self._flush)
+        self._unsent.append(data)
+
+    def _flush(self):
+        if not self.transport.is_closing():
+            self.transport.write(b"".join(self._unsent))
+        self._unsent = []
 
     @classmethod
     async def open(cls, broker, member, vhost):
@@ -124,7 +162,7 @@ class Connection(asyncio.Protocol):
         transport, connection = await asyncio.get_running_loop().create_connection(cls, HOST, port)
         transport.write(frame.ProtocolHeader().marshal())
         control, login = connection.control, f"\0{broker.user}\0{broker.password}"
-        await control.answer()
+        await control.outcome_of(control.next_answer())
         tune = await control.call(spec.Connection.StartOk({"capabilities": CAPABILITIES}, "PLAIN", login, "en_US"))
         control.send(spec.Connection.TuneOk(tune.channel_max, FRAME_BYTES, 0))
         await control.call(spec.Connection.Open(vhost))
@@ -143,6 +181,7 @@ class Connection(asyncio.Protocol):
         self.end(Closed(BY_CLIENT, is_connection=True))
 
     def end(self, closed):
+        self._flush()
         self.transport.close()
         for channel in self._channels:
             channel.end(closed)
