@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import gc
 import signal
 import sys
 import time
@@ -46,6 +47,7 @@ async def main(asked, alone, ours):
         programs = [(str(file), parse(file.read_text())) for file in asked.program]
     else:
         programs = ((f"seed {seed}", generate(seed, PARTS.keys() - asked.without)) for seed in asked.seeds)
+    gc.freeze()
     began, finished = time.monotonic(), count(1)
     async with new_judge(alone, ours, asked.lanes) as judge:
 

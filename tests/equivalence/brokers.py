@@ -24,6 +24,8 @@ SETTINGS_ALONE = ("deprecated_features.permit.transient_nonexcl_queues = true",)
 # These only save time: nobody reads its statistics, or its line for each connection.
 SETTINGS_ALONE += ("management_agent.disable_metrics_collector = true", "log.connection.level = error")
 SETTINGS_OF_NEW_CLUSTER = {"RMQCLUSTER_QUORUM_VHOSTS": "all"}  # `init` and `demo` choose it, but `Cluster` does not
+# With so little work for each method, a broker spends much of its time on waking its other threads.
+THRIFTY_VM = {"ERL_FLAGS": "+S 1:1 +SDcpu 1:1 +SDio 2", "RABBITMQ_SCHEDULER_BIND_TYPE": "u"}
 MEMORY, MEMORY_BYTES = Path("/dev/shm"), 4 * 2**30
 
 
@@ -35,11 +37,24 @@ class Broker:
     password: str
 
 
+class ThriftyBrokers(stock.StockBrokers):
+    def _environment(self, home):
+        return super()._environment(home) | THRIFTY_VM
+
+
 @contextmanager
 def rabbitmq_alone():
-    scripts = find_scripts(os.environ)
-    with stock.stock_brokers(scripts, settings=SETTINGS_ALONE, plugins="[rabbitmq_management].\n") as brokers:
-        yield Broker(brokers.amqp, brokers.management[0], stock.USER, stock.PASSWORD)
+    with tempfile.TemporaryDirectory(prefix="rmqcluster-alone-") as name:
+        Path(name).chmod(0o755)
+        plugins = "[rabbitmq_management].\n"
+        brokers = ThriftyBrokers(Path(name), find_scripts(os.environ), 1, stock.LOOPBACK, None, SETTINGS_ALONE, plugins)
+        try:
+            brokers.start_epmd()
+            brokers.start(0)
+            yield Broker(brokers.amqp, brokers.management[0], stock.USER, stock.PASSWORD)
+        finally:
+            for process in list(brokers.processes):
+                brokers.stop(process)
 
 
 def broker_of_cluster(cluster):
@@ -48,10 +63,20 @@ def broker_of_cluster(cluster):
 
 
 @contextmanager
+def started_with_cluster(members):
+    """Yields RabbitMQ alone, and our `Cluster`. They boot at the same time."""
+    with closing(Cluster(members, SETTINGS_OF_NEW_CLUSTER)) as cluster:
+        cluster.redis_start()
+        cluster.start(extra=THRIFTY_VM)
+        with rabbitmq_alone() as alone:
+            cluster.await_members()
+            yield alone, cluster
+
+
+@contextmanager
 def started(members):
-    """Yields RabbitMQ alone and our cluster."""
-    with rabbitmq_alone() as alone, closing(Cluster(members, SETTINGS_OF_NEW_CLUSTER)) as cluster:
-        cluster.form()
+    """Yields the addresses of RabbitMQ alone and of our cluster."""
+    with started_with_cluster(members) as (alone, cluster):
         yield alone, broker_of_cluster(cluster)
 
 

@@ -16,7 +16,7 @@ OWN_NAME = re.compile(r"[qe]\d|delay")  # the queues and exchanges of a program
 NOT_FOUND = 404
 COMMON_KEYS = {"dead-letter-exchange", "dead-letter-routing-key", "message-ttl", "expires"}
 COMMON_KEYS |= {"max-length", "max-length-bytes", "overflow"}
-OBSERVER = "z"  # the connection that counts the queues; those of a program begin at "a"
+OBSERVER = "z"  # the connection that counts the queues; those of a program begin at "a", and a crowd's at "A"
 
 
 @dataclass(frozen=True)
@@ -207,7 +207,7 @@ class Side:
     async def connection(self, name):
         kept = self.place.connections
         if name not in kept or kept[name].control.closed:
-            kept[name] = await Connection.open(self.place.broker, ord(name) - ord("a"), self.place.vhost)
+            kept[name] = await Connection.open(self.place.broker, ord(name.lower()) - ord("a"), self.place.vhost)
         self.connections[name] = kept[name]
         return kept[name]
 

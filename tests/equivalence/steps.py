@@ -14,7 +14,7 @@ from pika import spec
 
 from tests.equivalence.observations import Aspect, Consumer
 from tests.equivalence.side import OBSERVER, ClientChannel
-from tests.equivalence.wire import DROPPED, Closed, Connection, TooSlow, ping
+from tests.equivalence.wire import DROPPED, Closed, TooSlow, ping
 
 SHORT_TTL_MS = 100  # After each step, the judge waits until it has passed. Any other TTL is 0, or outlasts the program.
 DELAY_QUEUE, DELAY_TTL_MS, DELAY_EXPIRES_MS = "delay", 1000, 2000
@@ -314,7 +314,7 @@ class Policy(Step):
 
 @step
 class Crowd(Step):
-    """Several clients declare a queue at once. Each publishes after its declare-ok, and leaves.
+    """Several clients declare a queue at once. Each publishes after its declare-ok, and closes its channel.
 
     Their messages are all alike, since their order is a matter of chance.
     """
@@ -329,7 +329,7 @@ class Crowd(Step):
 
     async def perform(self, side):
         side.queues.setdefault(self.queue, OBSERVER)
-        connections = [await Connection.open(side.place.broker, at, side.place.vhost) for at in range(self.clients)]
+        connections = [await side.connection(chr(ord("A") + at)) for at in range(self.clients)]
         channels = [await connection.channel(ClientChannel, side, "crowd") for connection in connections]
         for channel in channels if self.confirms else ():
             await channel.call(spec.Confirm.Select())
@@ -345,7 +345,7 @@ class Crowd(Step):
             for _ in range(self.count):
                 publish(side, channel, self.name, "", self.queue, properties={"delivery_mode": 2})
             await await_outcome(side, channel)
-        await channel.connection.close()
+        await channel.close()
 
 
 @step
