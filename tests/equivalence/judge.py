@@ -54,6 +54,8 @@ class Report:
     failures: dict = field(default_factory=lambda: defaultdict(list))  # by kind
     undecided: dict = field(default_factory=dict)  # what was seen, where RabbitMQ alone has varied between runs
     allowed: Counter = field(default_factory=Counter)
+    losing_programs: Counter = field(default_factory=Counter)  # by row
+    lost_messages: Counter = field(default_factory=Counter)  # by row
     queue_types: Counter = field(default_factory=Counter)
 
     def __str__(self):
@@ -64,6 +66,7 @@ class Report:
             f"undecided: {len(self.undecided)} {self.undecided}",
             f"our queues: {dict(self.queue_types)}",
             f"programs with allowed differences: {dict(self.allowed)}",
+            f"LOST by allowed differences: {dict(self.lost_messages)}, programs: {dict(self.losing_programs)}",
         ]
         for kind, failures in sorted(self.failures.items()):
             names = [failure.name + "?" * (not failure.is_steady) for failure in failures]
@@ -116,6 +119,8 @@ class Judge:
         report.steps += len(program)
         report.compared_steps += min(len(program), len(first.outlines))
         report.allowed.update(first.allowed)
+        report.losing_programs.update(first.allowed_losses.keys())
+        report.lost_messages += first.allowed_losses
         report.queue_types += first.queue_types
         failures = [
             Failure(name, program, finding, all(_finding_of(repeat, finding.kind) for repeat in repeats))

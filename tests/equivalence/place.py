@@ -25,10 +25,10 @@ class Place:
         for channel in self.fences:
             await channel.call(spec.Basic.Get(queue=FENCE))
 
-    async def queues(self, column):
-        """Returns this column for each queue of a program, by its name."""
-        rows = await self.management.require("GET", f"queues/{self.vhost}?disable_stats=true&columns=name,{column}")
-        return {row["name"]: row[column] for row in rows if row["name"] != FENCE}
+    async def queues(self, *columns):
+        """Returns these columns for each queue of a program, by its name."""
+        path = f"queues/{self.vhost}?disable_stats=true&columns=name,{','.join(columns)}"
+        return {row["name"]: row for row in await self.management.require("GET", path) if row["name"] != FENCE}
 
 
 @asynccontextmanager

@@ -263,11 +263,14 @@ class Side:
 
     async def settings_from_policies(self):
         """Returns what the broker has applied to each queue, of the keys that every type of queue has."""
-        definitions = self.in_program(await self.place.queues("effective_policy_definition"))
         return {
-            self.in_program(queue): {key: value for key, value in dict(definition).items() if key in COMMON_KEYS}
-            for queue, definition in definitions.items()
+            queue: {key: value for key, value in dict(row["effective_policy_definition"]).items() if key in COMMON_KEYS}
+            for queue, row in (await self.described_queues()).items()
         }
+
+    async def described_queues(self):
+        rows = self.in_program(await self.place.queues("type", "arguments", "effective_policy_definition"))
+        return {row["name"]: row for row in rows.values()}
 
     def existing_queues(self):
         return [queue for queue in self.queues if isinstance(self.seen.values.get((Aspect.READY, queue)), int)]
@@ -309,7 +312,7 @@ class Side:
                 await (await self._probe("clean-up")).call(deletion)
         for path in self.policies:
             await self.place.management.request("DELETE", path)
-        return Counter(queues.values())
+        return Counter(row["type"] for row in queues.values())
 
 
 def _with_texts(value, change):

@@ -19,6 +19,7 @@ from tests.equivalence.wire import DROPPED, Closed, TooSlow, ping
 SHORT_TTL_MS = 100  # After each step, the judge waits until it has passed. Any other TTL is 0, or outlasts the program.
 DELAY_QUEUE, DELAY_TTL_MS, DELAY_EXPIRES_MS = "delay", 1000, 2000
 TICK_SECONDS = 5  # how often a quorum queue checks whether it has expired
+DELAY_MESSAGES = 4 * (TICK_SECONDS + 2) - 1  # four in a second
 
 step = dataclass(frozen=True, repr=False)
 
@@ -367,7 +368,7 @@ class Delay(Step):
         declaration = spec.Queue.Declare(queue=queue, durable=True, arguments=arguments)
         passive = spec.Queue.Declare(queue=queue, passive=True)
         await channel.call(declaration)
-        for number in range(1, 4 * (TICK_SECONDS + 2)):
+        for number in range(1, DELAY_MESSAGES + 1):
             began = time.monotonic()
             if self.use == "get":
                 await get(side, channel, DELAY_QUEUE, no_ack=True)

@@ -5,9 +5,10 @@ from collections import Counter
 
 import pytest
 
-from tests.equivalence.allowed import ALLOWED, Scene, excuse
+from tests.equivalence.allowed import ALLOWED, excuse
 from tests.equivalence.generator import PARTS, generate
 from tests.equivalence.observations import Aspect, Consumer, Delivery, Ledger, Observation, compare, lost_messages
+from tests.equivalence.scene import Scene
 from tests.equivalence.shrinking import shrink
 from tests.equivalence.steps import Call, Consume, Declare, Get, Publish, Step, parse
 

@@ -7,11 +7,13 @@ answer. Time counts only where they disagree: the difference stands once nothing
 import asyncio
 import secrets
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
-from tests.equivalence.allowed import Scene, excuse
+from tests.equivalence.allowed import endangered, excuse
+from tests.equivalence.causes import step_name
 from tests.equivalence.observations import Aspect, compare, lost_messages
+from tests.equivalence.scene import Queue, Scene, settings_of
 from tests.equivalence.side import Side
 from tests.equivalence.steps import SHORT_TTL_MS, Policy, Publish
 
@@ -54,6 +56,7 @@ def _code(codes):
 class Result:
     findings: list = field(default_factory=list)
     allowed: set = field(default_factory=set)  # the names of rows
+    allowed_losses: Counter = field(default_factory=Counter)  # by row: the number of messages
     outlines: list = field(default_factory=list)  # what RabbitMQ alone has done in each step that was compared
     queue_types: Counter = field(default_factory=Counter)  # of our cluster, at the end
 
@@ -73,6 +76,8 @@ class Trial:
         self._ttl_seconds = SHORT_TTL_MS / 1000 if any(map(has_short_ttl, program)) else 0
         self._result = Result()
         self._parting = None  # the finding of the step at which the brokers have parted ways
+        self._endangered = {}  # as `endangered` has returned it for that step
+        self._queues, self._counts = {}, defaultdict(list)  # for the scene
 
     async def run(self):
         try:
@@ -105,11 +110,18 @@ class Trial:
         await self._advance(take_all, position, END)
         if self._lost():
             await self._settle(lambda: not self._lost())
+        for message, count in (self._all_lost() - self._lost()).items():
+            self._result.allowed_losses[self._endangered[step_name(message)]] += count
         if parting := self._parting or (self._lost() and Finding(position, END, [])):
             parting.lost.update(self._lost())
             self._result.findings += [parting] if parting.differences or parting.lost else []
 
     def _lost(self):
+        """Counts the lost messages that no row excuses."""
+        lost = self._all_lost().items()
+        return Counter({message: count for message, count in lost if step_name(message) not in self._endangered})
+
+    def _all_lost(self):
         return lost_messages(self._alone.ledger, self._ours.ledger)
 
     async def _advance(self, act, position, title):
@@ -120,7 +132,18 @@ class Trial:
             await self._await_policies()
         await self._settle(lambda: self._parting or self._do_agree(position))
         if not self._parting:
+            if any(one.parts_ways or not name for one, name in self._excuses(position)):
+                await self._describe_queues()
             self._judge(position, title)
+            self._queues = {}
+
+    async def _describe_queues(self):
+        alone, ours = await self._on_both(Side.described_queues)
+        self._queues = {
+            name: Queue(settings_of(alone[name]), settings_of(row))
+            for name, row in ours.items()
+            if row["type"] == "quorum" and name in alone
+        }
 
     async def _await_policies(self):
         """Waits until a policy has reached the same queues on both. If it never does, its effects will show that."""
@@ -131,11 +154,13 @@ class Trial:
                 return
             await asyncio.sleep(POLL_SECONDS)
 
+    def _scene(self, position):
+        step = next(iter(self._program[position:]), None)
+        return Scene(self._program[:position], step, self._alone.seen, self._ours.seen, self._queues, self._counts)
+
     def _excuses(self, position):
         """Returns pairs of a difference in the current step and the name of the row that allows it, or None."""
-        scene = Scene(
-            self._program[:position], next(iter(self._program[position:]), None), self._alone.seen, self._ours.seen
-        )
+        scene = self._scene(position)
         return [(difference, excuse(difference, scene)) for difference in compare(scene.alone, scene.ours)]
 
     def _do_agree(self, position):
@@ -171,6 +196,10 @@ class Trial:
             if is_own and all(known.kind != finding.kind for known in self._result.findings):
                 self._result.findings.append(finding)
         if is_parting:
+            self._endangered = endangered(self._scene(position))
             texts = [f"alone: {text}" for text in self._alone.seen.error_texts[:1]]
             texts += [f"ours: {text}" for text in self._ours.seen.error_texts[:1]]
             self._parting = Finding(position, title, [one for one in others if one.aspect != Aspect.TRAIT], texts)
+        for (aspect, queue), count in self._ours.seen.values.items():
+            if aspect == Aspect.READY:
+                self._counts[queue].append(count if isinstance(count, int) else 0)

@@ -1,0 +1,145 @@
+"""Recognizes the allowed differences that show in a single answer or delivery."""
+
+from collections import Counter
+
+from tests.equivalence.observations import ABSENT, Aspect
+from tests.equivalence.steps import Call, Consume, Crowd, Declare, Get, Retry
+
+RESOURCE_LOCKED, PRECONDITION_FAILED = 405, 406
+SINGLE_CONSUMER = "x-single-active-consumer"
+DEFAULT_PRIORITY = 4
+COUNTS = ("header x-delivery-count", "header x-acquired-count")
+QUORUM_ARGUMENTS = {
+    *("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size", "x-member-placement-tag"),
+    *("x-max-in-memory-length", "x-max-in-memory-bytes", "x-consumer-timeout", "x-consumer-disconnected-timeout"),
+    *("x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max"),
+}
+
+
+def codes_in(observation):
+    return {code for (aspect, _), codes in observation.values.items() if aspect == Aspect.CLOSED for code in codes}
+
+
+def is_count_of_deliveries(difference, scene):
+    return (
+        difference.aspect == Aspect.TRAIT
+        and difference.subject in COUNTS
+        and difference.ours != ABSENT
+        and difference.delivery.traits["redelivered"]
+    )
+
+
+def is_order_of_requeued(difference, scene):
+    """Each consumer has got the same new messages, and requeued ones in the same places among them."""
+
+    def without_requeued(consumers):
+        return {name: [one.traits["redelivered"] or one.message for one in got] for name, got in consumers.items()}
+
+    is_delivery = difference.aspect == Aspect.DELIVERED
+    return is_delivery and without_requeued(difference.alone) == without_requeued(difference.ours)
+
+
+def is_choice_of_consumer(difference, scene):
+    """The same messages have gone to consumers of the same priority, within each prefetch, and none out of order."""
+    if difference.aspect != Aspect.DELIVERED or scene.was_declared_with(difference.subject, SINGLE_CONSUMER):
+        return False
+    alone, ours = ([one for got in side.values() for one in got] for side in (difference.alone, difference.ours))
+    if len({one.consumer for one in alone + ours}) < 2:
+        return False
+    shares = [Counter((one.message, one.consumer.priority) for one in side) for side in (alone, ours)]
+    return (
+        shares[0] == shares[1]
+        and all(one.held <= one.consumer.prefetch for one in ours if one.consumer.prefetch)
+        and all(
+            _are_in_one_order(one, other) for one in difference.alone.values() for other in difference.ours.values()
+        )
+    )
+
+
+def _are_in_one_order(deliveries, others):
+    """Tells whether the new messages that are in both lists have the same order in each."""
+    first, second = ([one.message for one in got if not one.traits["redelivered"]] for got in (deliveries, others))
+    common = set(first) & set(second)
+    return [name for name in dict.fromkeys(first) if name in common] == [
+        name for name in dict.fromkeys(second) if name in common
+    ]
+
+
+def is_count_of_consumers(difference, scene):
+    if difference.aspect not in (Aspect.CONSUMERS, Aspect.TOLD_CONSUMERS) or ABSENT in (
+        difference.alone,
+        difference.ours,
+    ):
+        return False
+    holders = scene.ours.holders[difference.subject]
+    if scene.was_declared_with(difference.subject, SINGLE_CONSUMER):
+        return min(1, difference.alone) <= difference.ours <= min(1, difference.alone) + holders
+    return difference.alone < difference.ours <= difference.alone + holders
+
+
+def is_accepted_quorum_argument(difference, scene):
+    return (
+        isinstance(scene.step, Declare | Crowd | Consume)
+        and not QUORUM_ARGUMENTS.isdisjoint(scene.step.arguments)
+        and codes_in(scene.alone) == {PRECONDITION_FAILED}
+        and not codes_in(scene.ours)
+    )
+
+
+def is_redelivered_dead_letter(difference, scene):
+    if difference.aspect != Aspect.TRAIT:
+        return False
+    was_rejected = any(death["reason"] == "rejected" for death in difference.delivery.traits.get("header x-death", ()))
+    is_count = difference.subject in COUNTS and difference.ours != ABSENT
+    return was_rejected and (is_count or (difference.subject == "redelivered" and difference.ours))
+
+
+def is_order_of_priorities(difference, scene):
+    """Each consumer has got as many messages, and where they begin to differ, ours has the higher priority."""
+    if difference.aspect != Aspect.DELIVERED or scene.was_declared_with(difference.subject, "x-max-priority"):
+        return False
+    alone, ours = difference.alone, difference.ours
+    if {name: len(got) for name, got in alone.items()} != {name: len(got) for name, got in ours.items()}:
+        return False
+    for name, got in alone.items():
+        unequal = [pair for pair in zip(got, ours[name], strict=True) if pair[0].message != pair[1].message]
+        if unequal and _priority_of(unequal[0][1]) <= _priority_of(unequal[0][0]):
+            return False
+    return True
+
+
+def _priority_of(delivery):
+    return delivery.traits.get("priority", DEFAULT_PRIORITY)
+
+
+def is_refused_get(difference, scene):
+    if not isinstance(scene.step, Get | Retry):
+        return False
+    queue = scene.step.queue or scene.last_declared(scene.step.channel)
+    is_refused = codes_in(scene.ours) == {RESOURCE_LOCKED} and not codes_in(scene.alone)
+    return is_refused and scene.was_declared_with(queue, SINGLE_CONSUMER)
+
+
+def is_refused_deletion(difference, scene):
+    return (
+        isinstance(scene.step, Call)
+        and scene.step.values.get("if_empty", False)
+        and any(consumer.queue == scene.step.values["queue"] for consumer in scene.alone.held)
+        and codes_in(scene.ours) == {PRECONDITION_FAILED}
+        and not codes_in(scene.alone)
+    )
+
+
+def is_changed_global_prefetch(difference, scene):
+    """A consumer holds what its channel's new prefetch allows, and another number on RabbitMQ alone."""
+    if difference.aspect not in (Aspect.DELIVERED, Aspect.READY):
+        return False
+    is_empty = scene.ours.values.get((Aspect.READY, difference.subject)) == 0
+    for consumer in scene.alone.held | scene.ours.held:
+        held, prefetch = scene.ours.held[consumer], scene.changed_global_prefetch(consumer.name)
+        if consumer.queue == difference.subject and prefetch is not None and held != scene.alone.held[consumer]:
+            has_got_more = consumer.name in scene.ours.deliveries.get(consumer.queue, {})
+            is_full, is_over = 0 < prefetch <= held, 0 < prefetch < held
+            if (is_full or is_empty) and not (is_over and has_got_more):
+                return True
+    return False
