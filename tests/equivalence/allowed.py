@@ -134,6 +134,11 @@ ALLOWED = [
         causes.QUORUM_POLICY,
     ),
     row_of(
+        "requeue_at_limit",
+        "Requeued messages go to waiting consumers before a length limit drops any of them.",
+        causes.FULL_REQUEUE,
+    ),
+    row_of(
         "commit_order",
         "A transaction's acknowledgements and rejections may take effect before its messages arrive.",
         causes.COMMIT_ORDER,

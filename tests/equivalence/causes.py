@@ -18,6 +18,7 @@ from tests.equivalence.steps import (
     DELAY_MESSAGES,
     SHORT_TTL_MS,
     Call,
+    Consume,
     Crowd,
     Delay,
     Get,
@@ -26,7 +27,7 @@ from tests.equivalence.steps import (
     Retry,
     Settle,
 )
-from tests.equivalence.symptoms import PRECONDITION_FAILED
+from tests.equivalence.symptoms import PRECONDITION_FAILED, codes_in
 
 HIGHEST_PREFETCH_COUNT = 2000  # UNLIMITED_PREFETCH_COUNT in rabbit_fifo_client.erl
 RESUMING_SHARE = 0.8  # LOW_LIMIT in rabbit_fifo.hrl
@@ -64,6 +65,10 @@ class Flow:
     @property
     def refuses(self):
         return self.is_limited and self.settings.get("overflow") == "reject-publish"
+
+    @property
+    def drops(self):
+        return (self.is_limited and not self.refuses) or self.shortest_ttl <= SHORT_TTL_MS
 
     @property
     def earlier_counts(self):
@@ -179,12 +184,25 @@ def is_outcome(difference, flow):
         alone, ours = (Counter(() if side == ABSENT else side) for side in (difference.alone, difference.ours))
         is_of_queue = step_name(difference.subject) in {one.name for one in flow.publications}
         return is_of_queue and alone.total() == ours.total() and {*(alone - ours), *(ours - alone)} == {"ack", "nack"}
-    if not _commits(flow.scene) or difference.subject != step.channel:
+    if not _commits(flow.scene):
         return False
+    if difference.subject != step.channel:
+        return _follows_from_closing(difference, flow.scene)
     if difference.aspect == Aspect.ANSWERS:
         return _answers(difference, r"Tx\.CommitOk") == [[], []]
     codes = {code for side in (difference.alone, difference.ours) if side != ABSENT for code in side}
     return difference.aspect == Aspect.CLOSED and codes == {PRECONDITION_FAILED}
+
+
+def _follows_from_closing(difference, scene):
+    """The commit has closed the channel on one broker, which ends its consumers and gives back what they hold."""
+    steps = [one for one in scene.earlier_steps if isinstance(one, Consume | Get) and one.channel == scene.step.channel]
+    sources = {one.queue or scene.last_declared(one.channel) for one in steps}
+    return (
+        difference.aspect in (Aspect.CONSUMERS, Aspect.READY, Aspect.DELIVERED)
+        and any(difference.subject in scene.downstream(queue) for queue in sources)
+        and codes_in(scene.alone) ^ codes_in(scene.ours) == {PRECONDITION_FAILED}
+    )
 
 
 def _commits(scene):
@@ -239,13 +257,14 @@ def all_at_a_limit(flow):
 
 
 def newest_messages(flow):
-    """Returns those of the current step, which may be a commit of earlier ones."""
-    return [one for one in flow.publications if one is flow.scene.step or _commits(flow.scene)]
+    """Returns those of the current step, or of the transaction that it commits."""
+    return [one for one in flow.publications if one in (flow.scene.step, *_transaction(flow.scene))]
 
 
-def expiring_messages(flow):
-    """RabbitMQ alone has refused them. Ours has accepted them, and their time has run out."""
-    return newest_messages(flow) if flow.shortest_ttl <= SHORT_TTL_MS else []
+def accepted_and_dropped(flow):
+    """RabbitMQ alone has refused them. Ours has accepted them for a queue that drops messages on either broker."""
+    flows = [Flow(name, flow.scene) for name in flow.scene.queues]
+    return [step for one in flows if one.drops for step in newest_messages(one)]
 
 
 def delayed_messages(flow):
@@ -255,12 +274,7 @@ def delayed_messages(flow):
 def messages_of_closed_channel(scene):
     """An error gives back what the channel holds. It may have expired meanwhile, or no longer fit into its queue."""
     flows = [Flow(name, scene) for name in scene.queues if any(one.queue == name for one in scene.alone.held)]
-    return {
-        step.name
-        for flow in flows
-        if flow.is_limited or flow.shortest_ttl <= SHORT_TTL_MS
-        for step in flow.publications
-    }
+    return {step.name for flow in flows if flow.drops for step in flow.publications}
 
 
 def _transaction(scene):
@@ -287,6 +301,13 @@ def settles_first(flow):
     if flow.name in publishes_to and (flow.is_limited or flow.shortest_ttl == 0):
         return bool(settlements) and flow.surplus >= 0
     return bool(publishes_to) and any(step.how != "ack" for step in settlements) and flow.surplus_downstream == 0
+
+
+def requeues_beyond_limit(flow):
+    """A classic queue drops what is too much before it delivers again, and a quorum queue afterwards."""
+    alone, ours = ([one for one in side if one.traits["redelivered"]] for side in flow.deliveries)
+    is_full = not flow.refuses and flow.exceeds(len(flow.deliveries[1]) + flow.ready[1])
+    return is_full and len(ours) > len(alone) and flow.surplus > 0
 
 
 def commits_to_successor(flow):
@@ -388,11 +409,12 @@ def follows_quorum_policy(flow):
     )
 
 
+FULL_REQUEUE = Cause(requeues_beyond_limit, is_content)
 COMMIT_ORDER = Cause(settles_first, is_content)
-SUCCESSOR = Cause(commits_to_successor, lambda *both: is_content(*both) or is_outcome(*both))
+SUCCESSOR = Cause(commits_to_successor, lambda *both: is_content(*both) or is_outcome(*both), accepted_and_dropped)
 HIGHEST_PREFETCH = Cause(holds_highest_prefetch, is_content)
 LATE_LIMIT = Cause(keeps_messages_at_late_limit, is_content)
-OVERSHOOT = Cause(overshoots, is_content_or_outcome, expiring_messages)
+OVERSHOOT = Cause(overshoots, is_content_or_outcome, accepted_and_dropped)
 PAUSE = Cause(pauses, is_content_or_outcome, newest_messages)
 LATE_REJECT_DLX = Cause(dead_letters_oldest, is_content_or_outcome, all_messages)
 BYTES = Cause(counts_properties, is_any_effect, all_messages)
