@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tests.equivalence import causes, symptoms
+from tests.equivalence.observations import compare
 
 
 @dataclass(frozen=True)
@@ -22,8 +23,21 @@ def row_of(name, sentence, cause):
 
 
 def row_of_error(name, sentence, applies):
+    """The error gives back what the channel holds, which may have expired, or no longer fit into its queue."""
+
     def endangered(scene):
-        return causes.messages_of_closed_channel(scene) if applies(None, scene) else set()
+        queues = {consumer.queue for consumer in scene.alone.held if applies(None, scene)}
+        return causes.messages_of_dropping_queues(queues, scene)
+
+    return Allowed(name, sentence, applies, endangered)
+
+
+def row_of_delivery(name, sentence, applies):
+    """Where other messages are left waiting, other ones expire or are dropped at a limit."""
+
+    def endangered(scene):
+        queues = {one.subject for one in compare(scene.alone, scene.ours) if applies(one, scene)}
+        return causes.messages_of_dropping_queues(queues, scene)
 
     return Allowed(name, sentence, applies, endangered)
 
@@ -75,7 +89,7 @@ ALLOWED = [
         "A deletion with `if-empty` gets 406 while a message is unacknowledged.",
         symptoms.is_refused_deletion,
     ),
-    Allowed(
+    row_of_delivery(
         "global_qos",
         "A change of global QoS reaches a consumer that began under global QoS, even where RabbitMQ denies global QoS.",
         symptoms.is_changed_global_prefetch,
@@ -132,6 +146,11 @@ ALLOWED = [
         "quorum_policy",
         "A policy with a key that only quorum queues have, such as `delivery-limit`, applies instead of being ignored.",
         causes.QUORUM_POLICY,
+    ),
+    row_of(
+        "requeue_priority",
+        "A requeued message is delivered ahead of those with a higher priority.",
+        causes.REQUEUED_FIRST,
     ),
     row_of(
         "requeue_at_limit",

@@ -139,7 +139,7 @@ def _ready(seen, queue):
 
 
 def _deliveries(seen, queue):
-    return [one for got in seen.deliveries.get(queue, {}).values() for one in got]
+    return [one for _, got in sorted(seen.deliveries.get(queue, {}).items()) for one in got]
 
 
 def _refusals(seen):
@@ -271,9 +271,8 @@ def delayed_messages(flow):
     return [one for one in flow.publications if "x-opt-delivery-time" in _properties_of(one).get("headers", {})]
 
 
-def messages_of_closed_channel(scene):
-    """An error gives back what the channel holds. It may have expired meanwhile, or no longer fit into its queue."""
-    flows = [Flow(name, scene) for name in scene.queues if any(one.queue == name for one in scene.alone.held)]
+def messages_of_dropping_queues(queues, scene):
+    flows = [Flow(name, scene) for name in scene.queues if name in queues]
     return {step.name for flow in flows if flow.drops for step in flow.publications}
 
 
@@ -308,6 +307,21 @@ def requeues_beyond_limit(flow):
     alone, ours = ([one for one in side if one.traits["redelivered"]] for side in flow.deliveries)
     is_full = not flow.refuses and flow.exceeds(len(flow.deliveries[1]) + flow.ready[1])
     return is_full and len(ours) > len(alone) and flow.surplus > 0
+
+
+def puts_requeued_first(flow):
+    """Where a consumer's deliveries begin to differ, ours is a requeued one with a lower priority."""
+    highest = flow.scene.queues[flow.name].alone.get("max-priority", 0)
+    alone, ours = flow.deliveries
+    for expected, got in zip(alone, ours, strict=False):
+        if expected.message != got.message:
+            ranks = [min(highest, one.traits.get("priority", 0)) for one in (got, expected)]
+            return got.traits["redelivered"] and ranks[0] < ranks[1] and len(alone) == len(ours)
+    return False
+
+
+def is_own_delivery(difference, flow):
+    return (difference.aspect, difference.subject) == (Aspect.DELIVERED, flow.name)
 
 
 def commits_to_successor(flow):
@@ -409,6 +423,7 @@ def follows_quorum_policy(flow):
     )
 
 
+REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
 FULL_REQUEUE = Cause(requeues_beyond_limit, is_content)
 COMMIT_ORDER = Cause(settles_first, is_content)
 SUCCESSOR = Cause(commits_to_successor, lambda *both: is_content(*both) or is_outcome(*both), accepted_and_dropped)

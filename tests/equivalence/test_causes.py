@@ -1,0 +1,132 @@
+"""Each row that rests on a cause allows its difference and none of its neighbours, and endangers few messages."""
+
+from collections import Counter
+
+import pytest
+
+from tests.equivalence.allowed import endangered, excuse
+from tests.equivalence.observations import Aspect, Consumer, Delivery, Observation, compare
+from tests.equivalence.scene import Queue, Scene
+from tests.equivalence.steps import Call, Declare, Get, Policy, Publish, Settle
+
+CONSUMER = Consumer("c1", "q1")
+DECLARE, SELECT, COMMIT = Declare("a1", "q1"), Call("a1", "Tx.Select"), Call("a1", "Tx.Commit")
+BURST, ONE_BY_ONE = Publish("a1", "m1", "q1", count=20), Publish("a1", "m1", "q1", count=20, one_by_one=True)
+UNCOMMITTED, ELSEWHERE = Publish("a1", "m1", "q1", count=20, commits=False), Publish("a1", "m0", "q2")
+DELAYED = Publish("a1", "m1", "q1", properties={"headers": {"x-opt-delivery-time": 1}})
+DELETE, ACK = Call("a1", "Queue.Delete", {"queue": "q1"}), Settle("a1", "ack")
+DROPS, BYTES, ZERO_TTL = {"max-length": 10}, {"max-length-bytes": 100}, {"message-ttl": 0}
+REFUSES, ROUTE = DROPS | {"overflow": "reject-publish"}, {"dead-letter-exchange": "", "dead-letter-routing-key": "q2"}
+REFUSES_DLX = DROPS | ROUTE | {"overflow": "reject-publish-dlx"}
+AGAIN = {"redelivered": True}
+
+
+def seen(q1=0, q2=0, *, got=(), traits=(), told=None, answers=None, code=None, held=0):
+    """The first two are the queues' counts. `told` is the outcome of the message `m1.1`."""
+    observation = Observation(held=+Counter({CONSUMER: held}))
+    for message in got:
+        observation.add_delivery(Delivery(message, CONSUMER, {"redelivered": False} | dict(traits), 1))
+    values = {(Aspect.READY, "q1"): q1, (Aspect.READY, "q2"): q2, (Aspect.PUBLISHED, "m1.1"): told and (told,)}
+    values |= {(Aspect.ANSWERS, "a1"): answers and (answers,), (Aspect.CLOSED, "a1"): code and (code,)}
+    observation.values = {key: value for key, value in values.items() if value is not None}
+    return observation
+
+
+def scene(settings, steps, alone, ours, *, before=(0,), classic=None):
+    """The queue `q1` has these settings, or with None it is classic on our cluster too."""
+    queues = {} if settings is None else {"q1": Queue(settings if classic is None else classic, settings)}
+    return Scene([ELSEWHERE, *steps[:-1]], steps[-1], alone, ours, queues, {"q1": list(before)})
+
+
+def policy(definition):
+    return Policy("p", "q1", definition)
+
+
+def died(reason):
+    return seen(got=["m1.1"], traits={"header x-death": [{"queue": "q1", "reason": reason}]})
+
+
+LATE_DLX, QUORUM_ONLY = [DECLARE, policy(REFUSES_DLX), BURST], [policy(DROPS | {"target-group-size": 3}), BURST]
+URGENT = seen(got="b", traits={"priority": 1})
+FAILED, COMMITTED = seen(code=406), seen(20, answers="Tx.CommitOk")
+# The row that allows all differences, or None if one is left.
+CASES = [
+    ("prefetch", scene({}, [BURST], seen(got="ab", held=2001), seen(1, got="a", held=2000))),
+    (None, scene({}, [BURST], seen(got="ab", held=2000), seen(1, got="a", held=1999))),
+    ("late_limit", scene(REFUSES, [BURST, policy(REFUSES)], seen(10), seen(20), before=[20])),
+    (None, scene(DROPS, [BURST, policy(DROPS)], seen(10), seen(20), before=[20])),
+    (None, scene(REFUSES, [BURST, policy(REFUSES)], seen(10), seen(5), before=[5])),
+    ("overflow", scene(REFUSES, [BURST], seen(10, told="nack"), seen(20, told="ack"))),
+    ("overflow", scene(REFUSES, [ONE_BY_ONE], seen(10, told="nack"), seen(11, told="ack"))),
+    (None, scene(REFUSES, [ONE_BY_ONE], seen(10, told="nack"), seen(20, told="ack"))),
+    (None, scene(REFUSES, [BURST], seen(10, told="nack"), seen(10, told="ack"))),
+    (None, scene(REFUSES, [BURST], seen(10, told="nack"), seen(20))),
+    (None, scene(REFUSES, [BURST], seen(5), seen(6))),
+    (None, scene(REFUSES, [BURST], seen(10, 0), seen(20, 1))),
+    (None, scene(DROPS, [BURST], seen(10), seen(20))),
+    (None, scene(None, [BURST], seen(10), seen(20))),
+    ("overflow_pause", scene(REFUSES, [BURST], seen(10, told="ack"), seen(9, told="nack"), before=[11, 9])),
+    (None, scene(REFUSES, [BURST], seen(10, told="ack"), seen(8, told="nack"), before=[11, 8])),
+    (None, scene(REFUSES, [BURST], seen(10, told="ack"), seen(9, told="nack"), before=[10, 9])),
+    ("late_reject_publish_dlx", scene(REFUSES_DLX, LATE_DLX, seen(10, told="nack"), seen(10, told="ack"))),
+    (None, scene(REFUSES_DLX, [policy(REFUSES_DLX), DECLARE, BURST], seen(10, told="nack"), seen(10, told="ack"))),
+    ("length_limit", scene(BYTES, [BURST], seen(10), seen(2))),
+    ("length_limit", scene(BYTES, [policy(ROUTE), BURST], seen(10, 10), seen(2, 18))),
+    (None, scene(BYTES, [BURST], seen(10, 10), seen(2, 18))),
+    (None, scene(BYTES, [BURST], seen(10), seen(11))),
+    (None, scene({"max-length-bytes": 10_000}, [BURST], seen(10), seen(2))),
+    (None, scene(BYTES, [BURST], seen(10), seen("error 404"))),
+    ("expired_count", scene(ZERO_TTL, [BURST], seen(1), seen(21), before=[1])),
+    (None, scene(ZERO_TTL, [BURST], seen(0), seen(20))),
+    (None, scene(ZERO_TTL, [BURST], seen(2), seen(1), before=[2])),
+    (None, scene({"message-ttl": 60_000}, [BURST], seen(1), seen(21), before=[1])),
+    ("zero_ttl", scene(ZERO_TTL | DROPS, [BURST], died("expired"), died("maxlen"))),
+    ("zero_ttl", scene(ZERO_TTL, [BURST], seen(), seen(got=["m1.1"]))),
+    (None, scene(ZERO_TTL | DROPS, [BURST], died("expired"), died("rejected"))),
+    (None, scene(ZERO_TTL, [BURST], seen(got=["m1.1"]), seen())),
+    ("delay", scene({}, [DELAYED], seen(1), seen(0))),
+    (None, scene({}, [DELAYED], seen(2), seen(0))),
+    (None, scene({}, [BURST], seen(1), seen(0))),
+    ("quorum_policy", scene(DROPS, QUORUM_ONLY, seen(20), seen(10), classic={})),
+    (None, scene(DROPS, QUORUM_ONLY, seen(20), seen(10))),
+    (None, scene(DROPS, [policy(DROPS), BURST], seen(20), seen(10), classic={})),
+    ("requeue_priority", scene({"max-priority": 5}, [BURST], URGENT, seen(got="a", traits=AGAIN))),
+    (None, scene({"max-priority": 5}, [BURST], URGENT, seen(got="a"))),
+    (None, scene({}, [BURST], URGENT, seen(got="a", traits=AGAIN))),
+    ("requeue_at_limit", scene({"max-length": 1}, [ACK], seen(got="b", traits=AGAIN), seen(got="ab", traits=AGAIN))),
+    (None, scene(DROPS, [ACK], seen(got="b", traits=AGAIN), seen(got="ab", traits=AGAIN))),
+    ("commit_order", scene(DROPS, [SELECT, UNCOMMITTED, ACK, COMMIT], seen(10), seen(10, got="a"))),
+    (None, scene(DROPS, [SELECT, UNCOMMITTED, COMMIT], seen(10), seen(10, got="a"))),
+    (None, scene(DROPS, [SELECT, ACK, COMMIT, UNCOMMITTED, COMMIT], seen(10), seen(10, got="a"))),
+    (None, scene(DROPS, [SELECT, UNCOMMITTED, ACK, COMMIT], seen(10), seen(9))),
+    ("recreated_queue", scene({}, [SELECT, UNCOMMITTED, DELETE, DECLARE, COMMIT], FAILED, COMMITTED)),
+    (None, scene({}, [SELECT, DELETE, DECLARE, UNCOMMITTED, COMMIT], FAILED, COMMITTED)),
+]
+
+
+@pytest.mark.parametrize(("row", "scene"), CASES)
+def test_a_cause_allows_its_differences_and_no_similar_one(row, scene):
+    rows = {excuse(difference, scene) for difference in compare(scene.alone, scene.ours)}
+
+    assert rows == {row} if row else None in rows
+
+
+SINGLE = [Declare("a1", "q1", {"x-single-active-consumer": True}), BURST, Get("a1", "q1")]
+EARLIER = Publish("a1", "m2", "q1")
+
+
+@pytest.mark.parametrize(
+    ("scene", "names"),
+    [
+        (scene(BYTES, [BURST], seen(10), seen(2)), {"m1": "length_limit"}),
+        (scene(REFUSES, [EARLIER, BURST], seen(10), seen(9), before=[11, 9]), {"m1": "overflow_pause"}),
+        (scene(REFUSES, [BURST], seen(10), seen(20)), {}),
+        (scene(DROPS, [BURST], seen(10), seen(9)), {}),
+        (scene({}, [EARLIER, DELAYED], seen(2), seen(1)), {"m1": "delay"}),
+        (scene(ZERO_TTL, [BURST], seen(), seen(got=["m1.1"])), {}),
+        (scene(DROPS, SINGLE, seen(held=1), seen(code=405)), {"m1": "single_active_consumer"}),
+        (scene({}, SINGLE, seen(held=1), seen(code=405)), {}),
+    ],
+)
+def test_a_row_endangers_only_messages_of_the_queue_in_which_it_is_at_work(scene, names):
+    assert endangered(scene) == names
