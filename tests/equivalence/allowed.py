@@ -74,10 +74,11 @@ ALLOWED = [
         "A message that was rejected and dead-lettered counts as redelivered in its next queue.",
         symptoms.is_redelivered_dead_letter,
     ),
-    Allowed(
+    row_of(
         "priorities",
-        "A message's priority counts even without `x-max-priority`, and a message without one has 4.",
-        symptoms.is_order_of_priorities,
+        "A message that may also reach a queue with a higher `x-max-priority`, even as a dead letter, or a classic "
+        "queue with priorities, is ordered by a priority that its queue would otherwise ignore or cap.",
+        causes.SHARED_PRIORITY,
     ),
     row_of_error(
         "single_active_consumer",
@@ -132,6 +133,11 @@ ALLOWED = [
         causes.COUNTED_EXPIRED,
     ),
     row_of(
+        "early_expiry",
+        "A message expires on time even while a requeued one, or one with a higher priority, waits ahead of it.",
+        causes.EARLY_EXPIRY,
+    ),
+    row_of(
         "zero_ttl",
         "A message with a TTL of 0 stays for a millisecond, or until it is next in line, and meanwhile counts towards "
         "a length limit.",
@@ -146,6 +152,11 @@ ALLOWED = [
         "quorum_policy",
         "A policy with a key that only quorum queues have, such as `delivery-limit`, applies instead of being ignored.",
         causes.QUORUM_POLICY,
+    ),
+    row_of(
+        "dead_letter_order",
+        "Dead letters may take other places among the messages that reach their next queue at the same time.",
+        causes.MIXED_DEAD_LETTERS,
     ),
     row_of(
         "requeue_priority",

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 from math import inf
+from operator import gt, lt, ne
 
 from tests.equivalence.observations import ABSENT, Aspect
 from tests.equivalence.scene import LIMITS, Scene
@@ -20,6 +21,7 @@ from tests.equivalence.steps import (
     Call,
     Consume,
     Crowd,
+    Declare,
     Delay,
     Get,
     Policy,
@@ -30,6 +32,7 @@ from tests.equivalence.steps import (
 from tests.equivalence.symptoms import PRECONDITION_FAILED, codes_in
 
 HIGHEST_PREFETCH_COUNT = 2000  # UNLIMITED_PREFETCH_COUNT in rabbit_fifo_client.erl
+DEFAULT_PRIORITY = 4
 RESUMING_SHARE = 0.8  # LOW_LIMIT in rabbit_fifo.hrl
 NAME_BYTES, PROPERTY_BYTES = 10, 400  # No generated message has more. A dead letter's history is among its properties.
 QUORUM_KEYS = {
@@ -252,6 +255,10 @@ def all_messages(flow):
     return flow.publications
 
 
+def all_if_dropping(flow):
+    return flow.publications if flow.drops else []
+
+
 def all_at_a_limit(flow):
     return flow.publications if flow.is_limited else []
 
@@ -309,15 +316,48 @@ def requeues_beyond_limit(flow):
     return is_full and len(ours) > len(alone) and flow.surplus > 0
 
 
-def puts_requeued_first(flow):
-    """Where a consumer's deliveries begin to differ, ours is a requeued one with a lower priority."""
-    highest = flow.scene.queues[flow.name].alone.get("max-priority", 0)
+def _first_swap(flow):
+    """Returns the first pair of deliveries that differ, if both brokers have made as many."""
     alone, ours = flow.deliveries
-    for expected, got in zip(alone, ours, strict=False):
-        if expected.message != got.message:
-            ranks = [min(highest, one.traits.get("priority", 0)) for one in (got, expected)]
-            return got.traits["redelivered"] and ranks[0] < ranks[1] and len(alone) == len(ours)
-    return False
+    pairs = zip(alone, ours, strict=True) if len(alone) == len(ours) else ()
+    return next((pair for pair in pairs if pair[0].message != pair[1].message), None)
+
+
+def _priorities(deliveries, default=0, highest=inf):
+    return [min(highest, one.traits.get("priority", default)) for one in deliveries]
+
+
+def puts_requeued_first(flow):
+    swap, highest = _first_swap(flow), flow.scene.queues[flow.name].alone.get("max-priority", 0)
+    return bool(swap) and swap[1].traits["redelivered"] and gt(*_priorities(swap, highest=highest))
+
+
+def shares_priorities(flow):
+    """The hook gives a message one rank for all its queues, or leaves it its own priority, where none counts as 4."""
+    scene, swap = flow.scene, _first_swap(flow)
+    declarations = [one for one in scene.earlier_steps if isinstance(one, Declare | Crowd) and one.queue != flow.name]
+    shared = [
+        step for one in declarations if "x-max-priority" in one.arguments for step in scene.publications_for(one.queue)
+    ]
+    if not any("priority" in _properties_of(step) and step in shared for step in flow.publications):
+        return False
+    return bool(swap) and (flow.drops or any(lt(*_priorities(swap, default)) for default in (0, DEFAULT_PRIORITY)))
+
+
+def mixes_dead_letters(flow):
+    """The messages from each source keep their order, and two sources can have been set off by one step."""
+    swap = _first_swap(flow)
+    if not swap or _source_of(swap[0]) == _source_of(swap[1]):
+        return False
+    for source in {_source_of(one) for side in flow.deliveries for one in side}:
+        alone, ours = ([one.message for one in side if _source_of(one) == source] for side in flow.deliveries)
+        if any(map(ne, alone, ours)):
+            return False
+    return all(map(_source_of, swap)) or any(len(flow.scene.targets(step)) > 1 for step in flow.publications)
+
+
+def _source_of(delivery):
+    return delivery.traits.get("header x-last-death-queue")
 
 
 def is_own_delivery(difference, flow):
@@ -391,6 +431,29 @@ def counts_expired(flow):
     return flow.shortest_ttl <= SHORT_TTL_MS and is_behind and flow.surplus >= 0
 
 
+def expires_behind_others(flow):
+    """A quorum queue looks at the first requeued message and the first of each priority, a classic one at its head."""
+    is_passed = "max-priority" in flow.scene.queues[flow.name].alone or any(map(_may_requeue, flow.scene.steps))
+    own = [
+        one for one in flow.publications if int(_properties_of(one).get("expiration", SHORT_TTL_MS + 1)) <= SHORT_TTL_MS
+    ]
+    has_ttl = any(
+        one.get("message-ttl", inf) <= SHORT_TTL_MS for one in [flow.settings, *flow.scene.policies_of(flow.name)]
+    )
+    expiring = flow.published if has_ttl else sum(map(_count_of, own))
+    return is_passed and flow.ready[1] > 0 and 0 < -flow.surplus <= expiring
+
+
+def _may_requeue(step):
+    if isinstance(step, Settle):
+        return step.requeue
+    return step is not None and step.title in ("Close", "Retry", "Basic.Recover", "Basic.RecoverAsync")
+
+
+def is_early_dead_letter(difference, flow):
+    return is_count(difference, flow) or (is_content(difference, flow) and difference.subject != flow.name)
+
+
 def is_higher_count(difference, flow):
     if not is_count(difference, flow):
         return False
@@ -424,6 +487,9 @@ def follows_quorum_policy(flow):
 
 
 REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
+SHARED_PRIORITY = Cause(shares_priorities, is_own_delivery, all_if_dropping)
+EARLY_EXPIRY = Cause(expires_behind_others, is_early_dead_letter)
+MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
 FULL_REQUEUE = Cause(requeues_beyond_limit, is_content)
 COMMIT_ORDER = Cause(settles_first, is_content)
 SUCCESSOR = Cause(commits_to_successor, lambda *both: is_content(*both) or is_outcome(*both), accepted_and_dropped)

@@ -57,7 +57,7 @@ class Scene:
     def publications_for(self, queue):
         """Returns the steps whose messages may have come to this queue, directly or as dead letters."""
         steps = [step for step in self.steps if isinstance(step, Publish | Crowd | Delay)]
-        return [step for step in steps if any(queue in self.downstream(first) for first in self._targets(step))]
+        return [step for step in steps if any(queue in self.downstream(first) for first in self.targets(step))]
 
     def downstream(self, queue):
         """Returns this queue, and those that its dead letters may have reached."""
@@ -74,7 +74,8 @@ class Scene:
         exchanges, keys = ({one[key] for one in sources if key in one} for key in DEAD_LETTER_ROUTE)
         return (keys if "" in exchanges else set()) | (self._bound_queues() if any(exchanges) else set())
 
-    def _targets(self, step):
+    def targets(self, step):
+        """Returns the queues to which this step may have published directly."""
         if not isinstance(step, Publish):
             return {step.queue if isinstance(step, Crowd) else DELAY_QUEUE}
         headers = step.properties.get("headers", {})

@@ -7,7 +7,7 @@ that lacks its delivery does nothing.
 import ast
 import asyncio
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import MISSING, dataclass, field, fields
 
 from pika import spec
@@ -349,6 +349,17 @@ class Crowd(Step):
         await channel.close()
 
 
+@contextmanager
+def _in_time():
+    """After a stall, the delay queue may rightly have expired, so an error says nothing either."""
+    began = time.monotonic()
+    try:
+        yield
+    finally:
+        if time.monotonic() - began > 0.9 * DELAY_TTL_MS / 1000:
+            raise TooSlow
+
+
 @step
 class Delay(Step):
     """Publishes to a queue that expires, and uses the queue before each message, for longer than it would last unused.
@@ -367,18 +378,17 @@ class Delay(Step):
         queue, arguments = side.on_broker([DELAY_QUEUE, self.arguments])
         declaration = spec.Queue.Declare(queue=queue, durable=True, arguments=arguments)
         passive = spec.Queue.Declare(queue=queue, passive=True)
-        await channel.call(declaration)
+        with _in_time():
+            await channel.call(declaration)
         for number in range(1, DELAY_MESSAGES + 1):
-            began = time.monotonic()
-            if self.use == "get":
-                await get(side, channel, DELAY_QUEUE, no_ack=True)
-            else:
-                await channel.call(passive if self.use == "passive" else declaration)
-            publish(side, channel, f"{self.name}.{number}", "", DELAY_QUEUE)
-            await await_outcome(side, channel)
-            await asyncio.sleep(0.25)
-            if time.monotonic() - began > 0.9 * DELAY_TTL_MS / 1000:
-                raise TooSlow
+            with _in_time():
+                if self.use == "get":
+                    await get(side, channel, DELAY_QUEUE, no_ack=True)
+                else:
+                    await channel.call(passive if self.use == "passive" else declaration)
+                publish(side, channel, f"{self.name}.{number}", "", DELAY_QUEUE)
+                await await_outcome(side, channel)
+                await asyncio.sleep(0.25)
         await asyncio.sleep(DELAY_TTL_MS / 1000)
         if self.awaits_expiry:
             await asyncio.sleep(DELAY_EXPIRES_MS / 1000 + TICK_SECONDS)

@@ -7,7 +7,6 @@ from tests.equivalence.steps import Call, Consume, Crowd, Declare, Get, Retry
 
 RESOURCE_LOCKED, PRECONDITION_FAILED = 405, 406
 SINGLE_CONSUMER = "x-single-active-consumer"
-DEFAULT_PRIORITY = 4
 COUNTS = ("header x-delivery-count", "header x-acquired-count")
 QUORUM_ARGUMENTS = {
     *("x-delivery-limit", "x-dead-letter-strategy", "x-quorum-initial-group-size", "x-member-placement-tag"),
@@ -92,24 +91,6 @@ def is_redelivered_dead_letter(difference, scene):
     was_rejected = any(death["reason"] == "rejected" for death in difference.delivery.traits.get("header x-death", ()))
     is_count = difference.subject in COUNTS and difference.ours != ABSENT
     return was_rejected and (is_count or (difference.subject == "redelivered" and difference.ours))
-
-
-def is_order_of_priorities(difference, scene):
-    """Each consumer has got as many messages, and where they begin to differ, ours has the higher priority."""
-    if difference.aspect != Aspect.DELIVERED or scene.was_declared_with(difference.subject, "x-max-priority"):
-        return False
-    alone, ours = difference.alone, difference.ours
-    if {name: len(got) for name, got in alone.items()} != {name: len(got) for name, got in ours.items()}:
-        return False
-    for name, got in alone.items():
-        unequal = [pair for pair in zip(got, ours[name], strict=True) if pair[0].message != pair[1].message]
-        if unequal and _priority_of(unequal[0][1]) <= _priority_of(unequal[0][0]):
-            return False
-    return True
-
-
-def _priority_of(delivery):
-    return delivery.traits.get("priority", DEFAULT_PRIORITY)
 
 
 def is_refused_get(difference, scene):

@@ -38,6 +38,14 @@ def scene(settings, steps, alone, ours, *, before=(0,), classic=None):
     return Scene([ELSEWHERE, *steps[:-1]], steps[-1], alone, ours, queues, {"q1": list(before)})
 
 
+def mixed(messages):
+    """Those in capitals are dead letters."""
+    observation = seen(got=messages)
+    for delivery in observation.deliveries["q1"]["c1"]:
+        delivery.traits["header x-last-death-queue"] = "q2" if delivery.message.isupper() else None
+    return observation
+
+
 def policy(definition):
     return Policy("p", "q1", definition)
 
@@ -48,6 +56,13 @@ def died(reason):
 
 LATE_DLX, QUORUM_ONLY = [DECLARE, policy(REFUSES_DLX), BURST], [policy(DROPS | {"target-group-size": 3}), BURST]
 URGENT = seen(got="b", traits={"priority": 1})
+SHARED = [
+    Declare("a1", "q2", {"x-max-priority": 5}),
+    policy(ROUTE),
+    Publish("a1", "m1", "q1", properties={"priority": 1}),
+]
+EXPIRING = Publish("a1", "m1", "q1", count=2, properties={"expiration": "100"})
+TO_BOTH = Publish("a1", "m1", "q1", properties={"headers": {"CC": ["q2"]}})
 FAILED, COMMITTED = seen(code=406), seen(20, answers="Tx.CommitOk")
 # The row that allows all differences, or None if one is left.
 CASES = [
@@ -90,6 +105,16 @@ CASES = [
     ("quorum_policy", scene(DROPS, QUORUM_ONLY, seen(20), seen(10), classic={})),
     (None, scene(DROPS, QUORUM_ONLY, seen(20), seen(10))),
     (None, scene(DROPS, [policy(DROPS), BURST], seen(20), seen(10), classic={})),
+    ("priorities", scene({}, SHARED, seen(got="a"), URGENT)),
+    (None, scene({}, SHARED, seen(got="b", traits={"priority": 5}), seen(got="a"))),
+    (None, scene({}, SHARED[1:], seen(got="a"), URGENT)),
+    (None, scene({}, SHARED[::2], seen(got="a"), URGENT)),
+    ("early_expiry", scene({}, [EXPIRING, Settle("a1", "nack", requeue=True)], seen(3), seen(1))),
+    (None, scene({}, [EXPIRING, Settle("a1", "nack", requeue=True)], seen(4), seen(1))),
+    (None, scene({}, [EXPIRING, ACK], seen(3), seen(1))),
+    ("dead_letter_order", scene({}, [TO_BOTH], mixed("abXY"), mixed("aXbY"))),
+    (None, scene({}, [TO_BOTH], mixed("abXY"), mixed("aYbX"))),
+    (None, scene({}, [BURST], mixed("abXY"), mixed("aXbY"))),
     ("requeue_priority", scene({"max-priority": 5}, [BURST], URGENT, seen(got="a", traits=AGAIN))),
     (None, scene({"max-priority": 5}, [BURST], URGENT, seen(got="a"))),
     (None, scene({}, [BURST], URGENT, seen(got="a", traits=AGAIN))),

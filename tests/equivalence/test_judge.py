@@ -90,8 +90,6 @@ def global_qos(count):
 
 
 IN_TURNS = seen((FIRST, "a"), (SECOND, "b"))
-BY_AGE = seen((FIRST, "a"), (FIRST, "b", {"priority": 9}))
-BY_PRIORITY = seen((FIRST, "b", {"priority": 9}), (FIRST, "a"))
 IF_EMPTY = Call("a1", "Queue.Delete", {"queue": "q1", "if_empty": True})
 RAISED = [global_qos(1), Consume("a1", "q1", "c1"), global_qos(2)]
 # The row that allows it or None, the steps, and what RabbitMQ alone and our cluster show in the last of them.
@@ -121,9 +119,6 @@ CASES = [
     (None, [Declare("a1", "q1", {"x-max-priority": 1})], seen(code=406), seen()),
     ("redelivered_dead_letter", [], seen((FIRST, "a", REJECTED)), seen((FIRST, "a", REJECTED | AGAIN))),
     (None, [], seen((FIRST, "a")), seen((FIRST, "a", AGAIN))),
-    ("priorities", [], BY_AGE, BY_PRIORITY),
-    (None, [], BY_PRIORITY, BY_AGE),
-    (None, [Declare("a1", "q1", {"x-max-priority": 5}), None], BY_AGE, BY_PRIORITY),
     ("single_active_consumer", [SINGLE, Get("a1", "q1")], seen(), seen(code=405)),
     (None, [Declare("a1", "q1"), Get("a1", "q1")], seen(), seen(code=405)),
     ("conditional_delete", [IF_EMPTY], seen(held=1), seen(code=406)),
