@@ -134,7 +134,7 @@ ALLOWED = [
     ),
     row_of(
         "early_expiry",
-        "A message expires on time even while a requeued one, or one with a higher priority, waits ahead of it.",
+        "A message expires on time even while a requeued one, or one with another priority, waits in its queue.",
         causes.EARLY_EXPIRY,
     ),
     row_of(

@@ -274,6 +274,15 @@ def accepted_and_dropped(flow):
     return [step for one in flows if one.drops for step in newest_messages(one)]
 
 
+def expiring_messages(flow):
+    """A classic queue may overlook that their time is up, and deliver one of them late."""
+    sources = [flow.settings, *flow.scene.policies_of(flow.name)]
+    ttl = min(one.get("message-ttl", inf) for one in sources)
+    return [
+        one for one in flow.publications if min(ttl, float(_properties_of(one).get("expiration", inf))) <= SHORT_TTL_MS
+    ]
+
+
 def delayed_messages(flow):
     return [one for one in flow.publications if "x-opt-delivery-time" in _properties_of(one).get("headers", {})]
 
@@ -434,13 +443,7 @@ def counts_expired(flow):
 def expires_behind_others(flow):
     """A quorum queue looks at the first requeued message and the first of each priority, a classic one at its head."""
     is_passed = "max-priority" in flow.scene.queues[flow.name].alone or any(map(_may_requeue, flow.scene.steps))
-    own = [
-        one for one in flow.publications if int(_properties_of(one).get("expiration", SHORT_TTL_MS + 1)) <= SHORT_TTL_MS
-    ]
-    has_ttl = any(
-        one.get("message-ttl", inf) <= SHORT_TTL_MS for one in [flow.settings, *flow.scene.policies_of(flow.name)]
-    )
-    expiring = flow.published if has_ttl else sum(map(_count_of, own))
+    expiring = sum(map(_count_of, expiring_messages(flow)))
     return is_passed and flow.ready[1] > 0 and 0 < -flow.surplus <= expiring
 
 
@@ -488,7 +491,7 @@ def follows_quorum_policy(flow):
 
 REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
 SHARED_PRIORITY = Cause(shares_priorities, is_own_delivery, all_if_dropping)
-EARLY_EXPIRY = Cause(expires_behind_others, is_early_dead_letter)
+EARLY_EXPIRY = Cause(expires_behind_others, is_early_dead_letter, expiring_messages)
 MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
 FULL_REQUEUE = Cause(requeues_beyond_limit, is_content)
 COMMIT_ORDER = Cause(settles_first, is_content)

@@ -150,6 +150,7 @@ EARLIER = Publish("a1", "m2", "q1")
         (scene({}, [EARLIER, DELAYED], seen(2), seen(1)), {"m1": "delay"}),
         (scene(ZERO_TTL, [BURST], seen(), seen(got=["m1.1"])), {}),
         (scene(DROPS, SINGLE, seen(held=1), seen(code=405)), {"m1": "single_active_consumer"}),
+        (scene({"max-priority": 5}, [EARLIER, EXPIRING], seen(3), seen(1)), {"m1": "early_expiry"}),
         (scene({}, SINGLE, seen(held=1), seen(code=405)), {}),
     ],
 )
