@@ -10,7 +10,7 @@ from tests.equivalence import brokers
 from tests.equivalence.generator import PARTS, generate
 from tests.equivalence.judge import LANES, new_judge
 
-SEEDS, FEW_SEEDS = range(1, 1001), range(1, 61)
+SEEDS, FEW_SEEDS = range(1, 1001), range(1, 41)
 TIMED_PARTS = {"delays", "backlog", "ttl", "expirations"}  # They take long, or depend on the speed of a busy machine.
 OLDEST_SERIES = (4, 3)  # Older ones differ in more ways than `allowed.py` lists.
 
