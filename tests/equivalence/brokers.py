@@ -7,22 +7,26 @@ that file for `python -m tests.equivalence --brokers FILE`.
 import argparse
 import json
 import os
+import shutil
 import signal
+import tempfile
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-import httpx
-
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.deploy.demo import rabbitmq, tcp_ports
 from tests.support import stock
-from tests.support.clusters.cluster import HOST, Cluster
-from tests.support.common import PATIENCE_SECONDS
+from tests.support.clusters.cluster import Cluster
 
 # A new cluster permits these queues. RabbitMQ 4.3 alone refuses them, which would leave nothing to compare.
 SETTINGS_ALONE = ("deprecated_features.permit.transient_nonexcl_queues = true",)
+# These only save time: nobody reads its statistics, or its line for each connection.
+SETTINGS_ALONE += ("management_agent.disable_metrics_collector = true", "log.connection.level = error")
 SETTINGS_OF_NEW_CLUSTER = {"RMQCLUSTER_QUORUM_VHOSTS": "all"}  # `init` and `demo` choose it, but `Cluster` does not
+# With so little work for each method, a broker spends much of its time on waking its other threads.
+THRIFTY_VM = {"ERL_FLAGS": "+S 1:1 +SDcpu 1:1 +SDio 2", "RABBITMQ_SCHEDULER_BIND_TYPE": "u"}
+MEMORY, MEMORY_BYTES = Path("/dev/shm"), 4 * 2**30
 
 
 @dataclass(frozen=True)
@@ -32,21 +36,25 @@ class Broker:
     user: str
     password: str
 
-    def management(self):
-        return httpx.AsyncClient(
-            base_url=f"http://{HOST}:{self.management_port}/api/",
-            auth=(self.user, self.password),
-            timeout=PATIENCE_SECONDS,
-            trust_env=False,
-            limits=httpx.Limits(max_keepalive_connections=0),  # The broker may close an idle one just as it is used.
-        )
+
+class ThriftyBrokers(stock.StockBrokers):
+    def _environment(self, home):
+        return super()._environment(home) | THRIFTY_VM
 
 
 @contextmanager
 def rabbitmq_alone():
-    scripts = find_scripts(os.environ)
-    with stock.stock_brokers(scripts, settings=SETTINGS_ALONE, plugins="[rabbitmq_management].\n") as brokers:
-        yield Broker(brokers.amqp, brokers.management[0], stock.USER, stock.PASSWORD)
+    with tempfile.TemporaryDirectory(prefix="rmqcluster-alone-") as name:
+        Path(name).chmod(0o755)
+        plugins = "[rabbitmq_management].\n"
+        brokers = ThriftyBrokers(Path(name), find_scripts(os.environ), 1, stock.LOOPBACK, None, SETTINGS_ALONE, plugins)
+        try:
+            brokers.start_epmd()
+            brokers.start(0)
+            yield Broker(brokers.amqp, brokers.management[0], stock.USER, stock.PASSWORD)
+        finally:
+            for process in list(brokers.processes):
+                brokers.stop(process)
 
 
 def broker_of_cluster(cluster):
@@ -55,10 +63,20 @@ def broker_of_cluster(cluster):
 
 
 @contextmanager
+def started_with_cluster(members):
+    """Yields RabbitMQ alone, and our `Cluster`. They boot at the same time."""
+    with closing(Cluster(members, SETTINGS_OF_NEW_CLUSTER)) as cluster:
+        cluster.redis_start()
+        cluster.start(extra=THRIFTY_VM)
+        with rabbitmq_alone() as alone:
+            cluster.await_members()
+            yield alone, cluster
+
+
+@contextmanager
 def started(members):
-    """Yields RabbitMQ alone and our cluster."""
-    with rabbitmq_alone() as alone, closing(Cluster(members, SETTINGS_OF_NEW_CLUSTER)) as cluster:
-        cluster.form()
+    """Yields the addresses of RabbitMQ alone and of our cluster."""
+    with started_with_cluster(members) as (alone, cluster):
         yield alone, broker_of_cluster(cluster)
 
 
@@ -66,6 +84,8 @@ def prepare_program():
     """Does for a program what `conftest.py` does for the tests, and lets SIGTERM stop the brokers."""
     if ports := os.environ.get("TEST_PORTS"):
         tcp_ports.FIRST_PORT, tcp_ports.LAST_PORT = map(int, ports.split("-"))
+    if "TMPDIR" not in os.environ and MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > MEMORY_BYTES:
+        tempfile.tempdir = str(MEMORY)  # Each look waits for a quorum queue's disk.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     print(f"RabbitMQ {rabbitmq.activate().version}", flush=True)
 

@@ -7,24 +7,21 @@ that lacks its delivery does nothing.
 import ast
 import asyncio
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import MISSING, dataclass, field, fields
 
 from pika import spec
 
 from tests.equivalence.observations import Aspect, Consumer
 from tests.equivalence.side import OBSERVER, ClientChannel
-from tests.equivalence.wire import DROPPED, Closed, Connection
+from tests.equivalence.wire import DROPPED, Closed, TooSlow, ping
 
 SHORT_TTL_MS = 100  # After each step, the judge waits until it has passed. Any other TTL is 0, or outlasts the program.
 DELAY_QUEUE, DELAY_TTL_MS, DELAY_EXPIRES_MS = "delay", 1000, 2000
 TICK_SECONDS = 5  # how often a quorum queue checks whether it has expired
+DELAY_MESSAGES = 4 * (TICK_SECONDS + 2) - 1  # four in a second
 
 step = dataclass(frozen=True, repr=False)
-
-
-class TooSlow(Exception):
-    """The machine has stalled in a step whose outcome depends on time."""
 
 
 @step
@@ -78,7 +75,7 @@ class Call(Step):
         group, name = self.method.split(".")
         method = getattr(getattr(spec, group), name)(**side.on_broker(self.values))
         if self.method == "Exchange.Declare":
-            side.to_delete.add(f"exchanges/{side.place.vhost}/{method.exchange}")
+            side.exchanges.add(method.exchange)
         if self.method == "Tx.Commit":
             side.note_answer(channel, await channel.commit())
         else:
@@ -106,6 +103,7 @@ class Declare(Step):
         name = "" if self.is_named_by_server else side.on_broker(self.queue)
         flags = self.passive, self.durable, self.exclusive, self.auto_delete, self.nowait and bool(name)
         side.queues.setdefault(self.queue, OBSERVER)
+        side.owners |= {self.channel[0]} if self.exclusive else set()
         answer = await channel.ask(spec.Queue.Declare(0, name, *flags, side.on_broker(self.arguments)))
         channel.last_declared = self.queue
         if self.is_named_by_server:
@@ -126,7 +124,7 @@ async def await_outcome(side, channel):
         side.note_answer(channel, await channel.commit())
     else:
         await channel.await_confirms()
-        await channel.ping()
+        await ping([channel])
 
 
 @step
@@ -305,19 +303,19 @@ class Policy(Step):
 
     async def perform(self, side):
         path = f"{'operator-' * self.is_of_operator}policies/{side.place.vhost}/{side.prefix}{self.name}"
-        side.to_delete.add(path)
+        side.policies.add(path)
         if self.definition:
             policy = {"pattern": f"^{side.prefix}({self.pattern})$", "definition": side.on_broker(self.definition)}
             policy |= {"priority": self.priority, "apply-to": self.apply_to}
-            answer = await side.place.management.put(path, json=policy)
+            status, _ = await side.place.management.request("PUT", path, policy)
         else:
-            answer = await side.place.management.delete(path)
-        side.seen.add(Aspect.ANSWERS, "management API", answer.status_code)
+            status, _ = await side.place.management.request("DELETE", path)
+        side.seen.add(Aspect.ANSWERS, "management API", status)
 
 
 @step
 class Crowd(Step):
-    """Several clients declare a queue at once. Each publishes after its declare-ok, and leaves.
+    """Several clients declare a queue at once. Each publishes after its declare-ok, and closes its channel.
 
     Their messages are all alike, since their order is a matter of chance.
     """
@@ -332,7 +330,7 @@ class Crowd(Step):
 
     async def perform(self, side):
         side.queues.setdefault(self.queue, OBSERVER)
-        connections = [await Connection.open(side.place.broker, at, side.place.vhost) for at in range(self.clients)]
+        connections = [await side.connection(chr(ord("A") + at)) for at in range(self.clients)]
         channels = [await connection.channel(ClientChannel, side, "crowd") for connection in connections]
         for channel in channels if self.confirms else ():
             await channel.call(spec.Confirm.Select())
@@ -348,7 +346,18 @@ class Crowd(Step):
             for _ in range(self.count):
                 publish(side, channel, self.name, "", self.queue, properties={"delivery_mode": 2})
             await await_outcome(side, channel)
-        await channel.connection.close()
+        await channel.close()
+
+
+@contextmanager
+def _in_time():
+    """After a stall, the delay queue may rightly have expired, so an error says nothing either."""
+    began = time.monotonic()
+    try:
+        yield
+    finally:
+        if time.monotonic() - began > 0.9 * DELAY_TTL_MS / 1000:
+            raise TooSlow
 
 
 @step
@@ -369,18 +378,17 @@ class Delay(Step):
         queue, arguments = side.on_broker([DELAY_QUEUE, self.arguments])
         declaration = spec.Queue.Declare(queue=queue, durable=True, arguments=arguments)
         passive = spec.Queue.Declare(queue=queue, passive=True)
-        await channel.call(declaration)
-        for number in range(1, 4 * (TICK_SECONDS + 2)):
-            began = time.monotonic()
-            if self.use == "get":
-                await get(side, channel, DELAY_QUEUE, no_ack=True)
-            else:
-                await channel.call(passive if self.use == "passive" else declaration)
-            publish(side, channel, f"{self.name}.{number}", "", DELAY_QUEUE)
-            await await_outcome(side, channel)
-            await asyncio.sleep(0.25)
-            if time.monotonic() - began > 0.9 * DELAY_TTL_MS / 1000:
-                raise TooSlow
+        with _in_time():
+            await channel.call(declaration)
+        for number in range(1, DELAY_MESSAGES + 1):
+            with _in_time():
+                if self.use == "get":
+                    await get(side, channel, DELAY_QUEUE, no_ack=True)
+                else:
+                    await channel.call(passive if self.use == "passive" else declaration)
+                publish(side, channel, f"{self.name}.{number}", "", DELAY_QUEUE)
+                await await_outcome(side, channel)
+                await asyncio.sleep(0.25)
         await asyncio.sleep(DELAY_TTL_MS / 1000)
         if self.awaits_expiry:
             await asyncio.sleep(DELAY_EXPIRES_MS / 1000 + TICK_SECONDS)

@@ -2,12 +2,15 @@
 
 import asyncio
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
-from tests.equivalence.allowed import ALLOWED, Scene, excuse
+from tests.equivalence import test_causes
+from tests.equivalence.allowed import ALLOWED, excuse
 from tests.equivalence.generator import PARTS, generate
 from tests.equivalence.observations import Aspect, Consumer, Delivery, Ledger, Observation, compare, lost_messages
+from tests.equivalence.scene import Scene
 from tests.equivalence.shrinking import shrink
 from tests.equivalence.steps import Call, Consume, Declare, Get, Publish, Step, parse
 
@@ -87,8 +90,6 @@ def global_qos(count):
 
 
 IN_TURNS = seen((FIRST, "a"), (SECOND, "b"))
-BY_AGE = seen((FIRST, "a"), (FIRST, "b", {"priority": 9}))
-BY_PRIORITY = seen((FIRST, "b", {"priority": 9}), (FIRST, "a"))
 IF_EMPTY = Call("a1", "Queue.Delete", {"queue": "q1", "if_empty": True})
 RAISED = [global_qos(1), Consume("a1", "q1", "c1"), global_qos(2)]
 # The row that allows it or None, the steps, and what RabbitMQ alone and our cluster show in the last of them.
@@ -118,9 +119,6 @@ CASES = [
     (None, [Declare("a1", "q1", {"x-max-priority": 1})], seen(code=406), seen()),
     ("redelivered_dead_letter", [], seen((FIRST, "a", REJECTED)), seen((FIRST, "a", REJECTED | AGAIN))),
     (None, [], seen((FIRST, "a")), seen((FIRST, "a", AGAIN))),
-    ("priorities", [], BY_AGE, BY_PRIORITY),
-    (None, [], BY_PRIORITY, BY_AGE),
-    (None, [Declare("a1", "q1", {"x-max-priority": 5}), None], BY_AGE, BY_PRIORITY),
     ("single_active_consumer", [SINGLE, Get("a1", "q1")], seen(), seen(code=405)),
     (None, [Declare("a1", "q1"), Get("a1", "q1")], seen(), seen(code=405)),
     ("conditional_delete", [IF_EMPTY], seen(held=1), seen(code=406)),
@@ -141,4 +139,13 @@ def test_a_row_allows_its_difference_and_no_similar_one(row, steps, alone, ours)
 
 
 def test_each_row_has_a_case():
-    assert {case[0] for case in CASES} == {None, *(row.name for row in ALLOWED)}
+    assert {case[0] for case in CASES + test_causes.CASES} == {None, *(row.name for row in ALLOWED)}
+
+
+def test_each_row_stands_in_the_manual():
+    lines = (Path(__file__).parents[2] / "docs/queues.md").read_text().splitlines()
+    rows = [f"| `{row.name}` | {row.sentence} |" for row in ALLOWED]
+
+    missing = [row for row in rows if not any(line.startswith(row) for line in lines)]
+
+    assert not missing, "\n".join(["docs/queues.md lacks these rows:", *missing])
