@@ -69,6 +69,16 @@ def test_queues_that_name_a_type_keep_their_order_beside_an_untyped_one(adapting
     assert received(channel, "quorum") == as_rabbitmq_alone
 
 
+def test_dead_letters_keep_their_priorities_in_a_classic_queue(adapting_site):
+    channel = adapting_site.channel()
+    channel.queue_declare("dead", durable=True, arguments={"x-max-priority": 40})
+    route = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead", "x-message-ttl": 0}
+    channel.queue_declare("jobs", durable=True, arguments=route | {"x-max-priority": 3})
+    publish_all(channel, "", "jobs")
+
+    assert [priority or 0 for _, priority in received(channel, "dead")] == [one or 0 for _, one in in_order(40)]
+
+
 def test_a_full_queue_without_priorities_drops_its_oldest_messages(adapting_site):
     channel = adapting_site.channel()
     channel.queue_declare("ring", durable=True, arguments={"x-max-length": len(PRIORITIES)})

@@ -62,12 +62,11 @@ as_published(Message) ->
 
 %% Returns the highest priority that counts, or `false` if the message is to keep its own.
 maximum(Queues, Message) ->
-    Direct = lists:map(fun use/1, Queues),
-    Uses = Direct ++ lists:map(fun use/1, rmqcluster_destinations:of_dead_letters(Queues, Message)),
-    case lists:partition(fun is_integer/1, lists:usort(Uses) -- [none]) of
-        {[], _} -> false;
-        {[0], [_ | _]} -> false;
-        {Maxima, _} -> not lists:member(classic, Direct) andalso lists:max(Maxima)
+    Uses = lists:usort(lists:map(fun use/1, Queues ++ rmqcluster_destinations:of_dead_letters(Queues, Message))),
+    case lists:partition(fun is_integer/1, Uses -- [none]) of
+        {[_ | _] = Maxima, []} -> lists:max(Maxima);
+        {[_ | _] = Maxima, [quorum]} when Maxima =/= [0] -> lists:max(Maxima);
+        _ -> false  % A rank would help no queue, or disturb a classic one.
     end.
 
 %% Returns the maximum of a queue that takes ranks, the type of one that orders by priorities, or `none`.
