@@ -329,6 +329,13 @@ def test_an_exclusive_consumer_is_the_only_one(site):
     assert site.types() == {"jobs": "quorum", "named": "quorum"}
 
 
+def test_a_queue_with_a_single_active_consumer_takes_no_exclusive_one(site):
+    site.channel().queue_declare("jobs", durable=True, arguments={"x-single-active-consumer": True})
+
+    assert consumes(site.channel(), "jobs", exclusive=True) is None
+    assert consumes(site.channel(), "jobs")
+
+
 def test_one_of_several_simultaneous_exclusive_consumers_wins(site):
     channels = [site.channel(turn) for turn in range(6)]
     together = threading.Barrier(len(channels), timeout=PATIENCE_SECONDS)

@@ -13,11 +13,16 @@ closing_ms() -> 100.
 admitted(#'basic.consume'{queue = Name, exclusive = IsExclusive, arguments = Arguments} = Method, VHost) ->
     Resource = rabbit_misc:r(VHost, queue, Name),
     Queue = rmqcluster_creation:untyped(Resource),
-    case Queue =/= none andalso {is_taken(Queue, IsExclusive), IsExclusive} of
+    %% A classic queue with a single active consumer refuses every exclusive one.
+    IsRefused = fun() -> (IsExclusive andalso has_single_consumer(Queue)) orelse is_taken(Queue, IsExclusive) end,
+    case Queue =/= none andalso {IsRefused(), IsExclusive} of
         {true, _} -> {refused, in_exclusive_use(Resource)};
         {false, true} -> Method#'basic.consume'{arguments = lists:keysort(1, [{argument(), bool, true} | Arguments])};
         _ -> Method
     end.
+
+has_single_consumer(Queue) ->
+    rabbit_misc:table_lookup(amqqueue:get_arguments(Queue), <<"x-single-active-consumer">>) =:= {bool, true}.
 
 in_exclusive_use(Resource) ->
     rabbit_misc:amqp_error(access_refused, "~ts in exclusive use", [rabbit_misc:rs(Resource)], none).
