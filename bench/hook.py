@@ -72,9 +72,11 @@ def _publishing(site: Site, rounds: int, queue: str, priority: int | None) -> li
             without.append(_microseconds_per_message(site, queue, priority))
     own = int(site.cluster.ctl(1, "eval", OWN_WORK % (priority or "undefined", queue))) / 1000
     kind, share = f"a message {'with' if priority else 'without'} a priority", own / middle(without)
-    times = (f"{middle(values):.0f} µs ({min(values):.0f} to {max(values):.0f})" for values in (ours, without))
+    with_hook, alone = (
+        f"{middle(values):.0f} µs ({min(values):.0f} to {max(values):.0f})" for values in (ours, without)
+    )
     return [
-        Row(f"the brokers' processor time for {kind}", *times, ratio=f"{middle(ours) / middle(without):.2f}"),
+        Row(f"the brokers' processor time for {kind}", with_hook, alone, f"{middle(ours) / middle(without):.2f}"),
         Row("the hook's own part of that", f"{own:.2f} µs", ratio=f"{share:.1%}", target="under 2 %", met=share < 0.02),
     ]
 

@@ -78,6 +78,7 @@ def test_only_queues_for_which_nothing_else_changes_keep_their_dead_letters(adap
     assert keeps_dead_letters(site) == {"plain", "refusing"}
 
 
+@pytest.mark.slow
 def test_a_converted_queue_keeps_its_dead_letters_until_it_gets_a_limit(adapting_site):
     site, convert = adapting_site, ("convert", "source", "--vhost", VHOST, "--yes")
     with site.connection() as connection:
@@ -149,6 +150,7 @@ def test_dead_letters_outlast_the_deletion_or_purge_that_follows_them(adapting_s
     assert drain(channel, "dead") == bodies
 
 
+@pytest.mark.slow
 def test_dead_letters_wait_for_a_queue_that_is_away_and_keep_theirs_from_expiring(adapting_site):
     site, channel = adapting_site, adapting_site.channel()
     channel.queue_declare("dead", durable=True)

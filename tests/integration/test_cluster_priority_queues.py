@@ -100,6 +100,7 @@ def test_a_declaration_with_another_maximum_is_refused(adapting_site, first, sec
         declare(1, second)
 
 
+@pytest.mark.slow
 def test_priorities_outlast_a_conversion_a_change_of_arguments_and_a_restore(adapting_site, tmp_path):
     site, arguments = adapting_site, {"x-max-priority": 3}
     with site.connection() as connection:
