@@ -54,10 +54,10 @@ def with_chosen_type(arguments: Row, version: str) -> dict[str, object]:
     return quorum_arguments(arguments) | (own_arguments.of_untyped(arguments) if special_keys else {})
 
 
-def stays_classic(name: str, arguments: Row, version: str) -> bool:
+def stays_classic(name: str, arguments: Row, version: str, default: str = CLASSIC) -> bool:
     """Tell whether `convert --all` leaves this queue classic: it would lose a feature, or RabbitMQ declares it."""
     is_reserved = name.startswith(_RESERVED_PREFIXES) or "x-internal-purpose" in arguments
-    return is_reserved or any(lost_features(arguments, {}, version, QUORUM))
+    return is_reserved or any(lost_features(arguments, {}, version, default))
 
 
 def setting(arguments: Row, policy: Row, key: str) -> object:

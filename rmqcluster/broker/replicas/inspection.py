@@ -111,7 +111,8 @@ def _facts(row: Sequence[Any], classic_mark: object, version: str) -> QueueFacts
     more_fields.append(_frozen(node for node, _, is_responsive in lagging if node in members and not is_responsive))
     named_fields = {**by_name, "on_purpose": on_purpose.is_classic_on_purpose(classic_mark, vhost, name)}
     features = named_fields.pop("features", {})
-    named_fields["stays_classic"] = kind == QueueKind.CLASSIC and translation.stays_classic(name, features, version)
+    is_classic, default = kind == QueueKind.CLASSIC, features.get("default", "classic")
+    named_fields["stays_classic"] = is_classic and translation.stays_classic(name, features, version, default)
     named_fields["ids"] = _frozen(by_name.get("ids", ()))
     return QueueFacts(vhost, name, QueueKind(kind), durable, leader, *replicas, *more_fields, **named_fields)
 

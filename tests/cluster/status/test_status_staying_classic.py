@@ -33,3 +33,8 @@ def test_a_conversion_is_advised_for_another_queue_beside_it():
 @pytest.mark.parametrize(("version", "stays"), [("4.2.5", True), ("4.3.0", False)])
 def test_a_priority_queue_stays_only_while_quorum_queues_lack_its_priorities(version, stays):
     assert stays_classic("jobs", {"x-max-priority": 5}, version) is stays
+
+
+@pytest.mark.parametrize(("default", "stays"), [("classic", True), ("quorum", False)])
+def test_a_delay_queue_has_to_stay_classic_only_where_that_is_the_default(default, stays):
+    assert stays_classic("delay", {"x-expires": 1000}, "4.3.6", default) is stays

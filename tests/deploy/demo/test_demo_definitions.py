@@ -140,7 +140,7 @@ def test_members_with_different_files_agree_and_queues_are_converted():
 def test_a_new_cluster_begins_with_quorum_queues_and_takes_rows_of_every_kind():
     with typed_demo(1) as demo:
         operator = Operator(demo)
-        operator.write(queues=[queue("orders", **{"x-max-priority": 5})])
+        operator.write(queues=[queue("orders", **{"x-max-priority": 50})])
         demo.run(*UP)
         with demo.connection(1) as connection:
             connection.channel().queue_declare("declared", durable=True)
@@ -161,7 +161,7 @@ def test_a_new_cluster_begins_with_quorum_queues_and_takes_rows_of_every_kind():
                 {"vhost": "shop", "component": "vhost-limits", "name": "limits", "value": {"max-queues": 9}},
             ],
             global_parameters=[{"name": "region", "value": {"zones": ["a"], "more": {}}}],
-            queues=[queue("orders", **{"x-max-priority": 5}), queue("log", **{"x-queue-type": "stream"})],
+            queues=[queue("orders", **{"x-max-priority": 50}), queue("log", **{"x-queue-type": "stream"})],
             bindings=[BINDING | headers],
         )
         assert "add account shop" in demo.run("--demo", "provision")

@@ -75,10 +75,16 @@ limit(Type, Queue) ->
     end.
 
 %% Returns a classic queue's arguments that may keep it from being converted. Its overflow may be a policy's.
+%% For an expiring queue, `default` tells whether its vhost's is quorum.
 features(classic, Queue) ->
+    {VHost, Expires} = {amqqueue:get_vhost(Queue), argument(Queue, <<"x-expires">>)},
     maps:filter(fun(_, Value) -> Value =/= null end, #{
         <<"x-max-priority">> => argument(Queue, <<"x-max-priority">>),
-        <<"x-expires">> => argument(Queue, <<"x-expires">>),
+        <<"x-expires">> => Expires,
+        <<"default">> => case Expires =/= null andalso (catch rmqcluster_untyped:is_default(VHost)) of
+            true -> quorum;
+            _ -> null
+        end,
         <<"x-overflow">> => text_setting(Queue, <<"overflow">>),
         <<"x-internal-purpose">> => text_setting(Queue, <<"internal-purpose">>)});
 features(_, _) -> #{}.
