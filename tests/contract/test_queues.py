@@ -18,6 +18,12 @@ KEEPS_DEAD_LETTERS = {
     "x-dead-letter-strategy": "at-least-once",
     "x-overflow": "reject-publish",
 }
+# As the hook would declare a queue, if this broker had no STOMP plugin.
+ADAPTED = KEEPS_DEAD_LETTERS | {
+    "x-queue-type": "quorum",
+    "x-rmqcluster-untyped": True,
+    "x-rmqcluster-added": ["x-dead-letter-strategy", "x-overflow"],
+}
 COUNTS_AND_KILOBYTES = """in_queue(Q, fun(State) ->
     #{lanes := Lanes, irregular := Others, ready := Ready, total := Total} = rmqcluster_fifo:messages(State),
     Messages = lists:append([Back ++ Front || {_, Back, Front} <- Lanes] ++ Others),
@@ -116,10 +122,17 @@ def test_a_message_can_have_another_priority_inside_the_broker(adapting):
         assert [channel.basic_get("ranked")[1].priority for _ in range(5)] == [3, 9, 1, None, 0]
 
 
+def test_a_running_stomp_plugin_can_be_noticed(adapting):
+    with adapting.channel() as channel:
+        channel.queue_declare("beside_stomp", durable=True, arguments={"x-dead-letter-exchange": "none"})
+
+    assert adapting.value("length(rmqcluster_untyped:added(queue(Q)))", Q="beside_stomp") == 0
+
+
 def test_a_dead_letter_without_a_route_can_be_taken_from_its_worker(adapting):
     held = "in_queue(Q, fun(State) -> [rabbit_fifo:query_messages_total(State)] end)"
     with adapting.channel() as channel:
-        channel.queue_declare("swept", durable=True, arguments={"x-dead-letter-exchange": "none", "x-message-ttl": 0})
+        channel.queue_declare("swept", durable=True, arguments=ADAPTED | {"x-message-ttl": 0})
         channel.basic_publish("", "swept", b"")
 
     assert adapting.value("length(rmqcluster_untyped:added(queue(Q)))", Q="swept") == 2
@@ -131,7 +144,7 @@ def test_a_queue_can_be_changed_before_a_policy_reaches_it(adapting):
               #{config := #{overflow_strategy := Overflow}} = in_queue(Q, fun rabbit_fifo:overview/1),
               [length(rmqcluster_untyped:added(queue(Q))), Overflow]"""
     with adapting.channel() as channel:
-        channel.queue_declare("prepared", durable=True, arguments={"x-dead-letter-exchange": "none"})
+        channel.queue_declare("prepared", durable=True, arguments=ADAPTED)
 
     assert adapting.value(code, VHost=VHOST, Q="prepared") == [0, "drop_head"]
 
