@@ -6,7 +6,7 @@ Only a row with `endangered` excuses a lost message, and the report counts each 
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tests.equivalence import causes, symptoms
+from tests.equivalence import causes, flows, orders, symptoms
 from tests.equivalence.observations import compare
 
 
@@ -18,8 +18,13 @@ class Allowed:
     endangered: Callable | None = None  # returns, for a scene, the names of the steps whose messages may be lost
 
 
-def row_of(name, sentence, cause):
-    return Allowed(name, sentence, cause.explains, cause.endangered if cause.may_lose else None)
+def row_of(name, sentence, cause, *harmless):
+    """Only the first cause may lose messages."""
+
+    def applies(difference, scene):
+        return any(one.explains(difference, scene) for one in (cause, *harmless))
+
+    return Allowed(name, sentence, applies, cause.endangered if cause.may_lose else None)
 
 
 def row_of_error(name, sentence, applies):
@@ -27,7 +32,7 @@ def row_of_error(name, sentence, applies):
 
     def endangered(scene):
         queues = {consumer.queue for consumer in scene.alone.held if applies(None, scene)}
-        return causes.messages_of_dropping_queues(queues, scene)
+        return flows.messages_of_dropping_queues(queues, scene)
 
     return Allowed(name, sentence, applies, endangered)
 
@@ -37,7 +42,7 @@ def row_of_delivery(name, sentence, applies):
 
     def endangered(scene):
         queues = {one.subject for one in compare(scene.alone, scene.ours) if applies(one, scene)}
-        return causes.messages_of_dropping_queues(queues, scene)
+        return flows.messages_of_dropping_queues(queues, scene)
 
     return Allowed(name, sentence, applies, endangered)
 
@@ -70,15 +75,21 @@ ALLOWED = [
         symptoms.is_accepted_quorum_argument,
     ),
     Allowed(
+        "refusal_code",
+        "A consumer that has an invalid argument and also conflicts with an exclusive one gets 403 instead of 406.",
+        symptoms.is_other_refusal_of_consumer,
+    ),
+    Allowed(
         "redelivered_dead_letter",
-        "A message that was rejected and dead-lettered counts as redelivered in its next queue.",
+        "A message that was delivered and later dead-lettered may count as redelivered in its next queue.",
         symptoms.is_redelivered_dead_letter,
     ),
     row_of(
         "priorities",
         "A message that may also reach a queue with a higher `x-max-priority`, even as a dead letter, or a classic "
-        "queue with priorities, is ordered by a priority that its queue would otherwise ignore or cap.",
-        causes.SHARED_PRIORITY,
+        "queue with priorities, is ordered by a priority that its queue would otherwise ignore or cap. "
+        "In the latter case, a missing priority counts as 4.",
+        orders.SHARED_PRIORITY,
     ),
     row_of_error(
         "single_active_consumer",
@@ -99,6 +110,11 @@ ALLOWED = [
         "prefetch",
         "A consumer without a prefetch holds at most 2,000 messages.",
         causes.HIGHEST_PREFETCH,
+    ),
+    row_of(
+        "late_overflow",
+        "When a policy gives `reject-publish` to an existing queue, that overrides its `x-overflow: drop-head`.",
+        causes.LATE_OVERFLOW,
     ),
     row_of(
         "late_limit",
@@ -156,12 +172,18 @@ ALLOWED = [
     row_of(
         "dead_letter_order",
         "Dead letters may take other places among the messages that reach their next queue at the same time.",
-        causes.MIXED_DEAD_LETTERS,
+        orders.MIXED_DEAD_LETTERS,
+        orders.OTHER_COPY,
     ),
     row_of(
         "requeue_priority",
         "A requeued message is delivered ahead of those with a higher priority.",
-        causes.REQUEUED_FIRST,
+        orders.REQUEUED_FIRST,
+    ),
+    row_of(
+        "requeue_dropped",
+        "A full queue with priorities drops a requeued message ahead of those with a higher priority.",
+        orders.REQUEUED_DROPPED,
     ),
     row_of(
         "requeue_at_limit",
@@ -172,6 +194,12 @@ ALLOWED = [
         "commit_order",
         "A transaction's acknowledgements and rejections may take effect before its messages arrive.",
         causes.COMMIT_ORDER,
+    ),
+    row_of(
+        "old_delivery",
+        "After a queue is deleted and declared again, settling an old delivery may have no effect, where a classic "
+        "queue would settle one of its new messages instead.",
+        causes.OLD_DELIVERY,
     ),
     row_of(
         "recreated_queue",

@@ -52,11 +52,14 @@ class Observation:
     error_texts: list = field(default_factory=list)
     held: Counter = field(default_factory=Counter)  # by consumer: the deliveries that it has not settled
     holders: Counter = field(default_factory=Counter)  # by queue: the gets and former consumers that hold a delivery
+    settled_orphans: Counter = field(default_factory=Counter)  # by queue: deliveries that ended after its deletion
+    ever_delivered: set = field(default_factory=set)  # pairs of a message and a queue, in all steps so far
 
     def add(self, aspect, subject, value):
         self.values[aspect, subject] = (*self.values.get((aspect, subject), ()), value)
 
     def add_delivery(self, delivery):
+        self.ever_delivered.add((delivery.message, delivery.consumer.queue))
         self.deliveries[delivery.consumer.queue].setdefault(delivery.consumer.name, []).append(delivery)
 
     def outline(self):
@@ -112,11 +115,30 @@ class Ledger:
     published: Counter = field(default_factory=Counter)
     refused: Counter = field(default_factory=Counter)  # its publisher got a return, a nack or an error
     taken: Counter = field(default_factory=Counter)  # a consumer has acknowledged or discarded it
+    orphans: Counter = field(default_factory=Counter)  # by queue: the deliveries that were held when it was deleted
+    taken_from_successor: Counter = field(default_factory=Counter)  # by message and queue, after such a deletion
+
+    def take(self, message, queue):
+        self.taken[message] += 1
+        if self.orphans[queue]:
+            self.taken_from_successor[message, queue] += 1
+
+    def duplicates(self):
+        """A classic queue that is asked to requeue an orphan may requeue a message that its client still holds."""
+        found = Counter()
+        for (message, _), count in self.taken_from_successor.items():
+            found[message] += max(0, count - self.published[message])
+        return found
 
 
-def lost_messages(alone, ours):
-    """Counts the messages that RabbitMQ alone has delivered or refused, and of which ours has done neither."""
+def lost_messages(alone, ours, bystanders=()):
+    """Counts the messages that RabbitMQ alone has delivered or refused, and of which ours has done neither.
+
+    The `bystanders` are messages that were only in a failed commit, without any queue refusing them.
+    """
+    taken = alone.taken - alone.duplicates()
+    refused = Counter({name: count for name, count in alone.refused.items() if name not in bystanders})
     # A message that was both refused and dead-lettered counts once.
-    expected = (alone.taken + alone.refused) & (alone.published | alone.taken)
+    expected = (taken + refused) & (alone.published | taken)
     missing = expected - ours.taken - ours.refused
     return Counter({name: count for name, count in missing.items() if ours.refused[name] < ours.published[name]})

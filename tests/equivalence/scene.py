@@ -21,7 +21,8 @@ def settings_of(row):
     lowest = {
         key: min(policy[key], arguments[key]) for key in (*LIMITS, "message-ttl") if key in policy and key in arguments
     }
-    return policy | arguments | lowest
+    preferred = {"overflow": policy["overflow"]} if row["type"] == "quorum" and "overflow" in policy else {}
+    return policy | arguments | lowest | preferred
 
 
 @dataclass(frozen=True)
@@ -53,6 +54,12 @@ class Scene:
         if only_late:
             steps = dropwhile(lambda one: not (isinstance(one, Declare | Crowd) and one.queue == queue), steps)
         return [one.definition for one in steps if isinstance(one, Policy) and re.fullmatch(one.pattern, queue)]
+
+    def values_of(self, queue, key):
+        """Returns each value that a declaration or a policy has given to this setting of the queue."""
+        declarations = [one for one in self.steps if isinstance(one, Declare | Crowd) and one.queue == queue]
+        sources = [as_settings(one.arguments) for one in declarations] + self.policies_of(queue)
+        return [one[key] for one in sources if key in one]
 
     def publications_for(self, queue):
         """Returns the steps whose messages may have come to this queue, directly or as dead letters."""

@@ -41,6 +41,7 @@ class ClientChannel(Channel):
         self.asking = None  # the consumer whose `basic.consume` or `basic.get` was sent last
         self.held = []
         self.uncommitted = []  # pairs of a `Held` and whether it is taken
+        self._orphans = set()  # each `Held` whose queue was deleted
         self._unconfirmed, self._published = {}, 0
         self._all_confirmed = None
 
@@ -59,7 +60,7 @@ class ClientChannel(Channel):
 
     def unsettled(self):
         """Returns the consumer of each delivery for which the queue is still waiting."""
-        return [one.consumer for one in [*self.held, *(held for held, _ in self.uncommitted)]]
+        return [one.consumer for one in self._unsettled_deliveries()]
 
     def holders(self):
         """Returns the queue of each `basic.get` and each cancelled consumer whose delivery is not settled yet."""
@@ -87,11 +88,29 @@ class ClientChannel(Channel):
         if self.mode == "tx":
             self.uncommitted += [(one, is_taken) for one in held]
         elif is_taken:
-            self._side.ledger.taken.update(one.message for one in held)
+            self._take(held)
+
+    def _take(self, held):
+        for one in held:
+            if one not in self._orphans:
+                self._side.ledger.take(one.message, one.consumer.queue)
+
+    def _unsettled_deliveries(self):
+        return [*self.held, *(held for held, _ in self.uncommitted)]
+
+    def take_orphans(self, queue):
+        """Counts what it holds of a deleted queue as taken, since it can never be given back. Returns their number."""
+        orphans = {one for one in self._unsettled_deliveries() if one.consumer.queue == queue} - self._orphans
+        self._take(orphans)
+        self._orphans |= orphans
+        return len(orphans)
+
+    def held_orphans(self):
+        return [one for one in self._unsettled_deliveries() if one in self._orphans]
 
     async def commit(self):
         """Even a commit that fails has settled its deliveries."""
-        self._side.ledger.taken.update(one.message for one, is_taken in self.uncommitted if is_taken)
+        self._take(one for one, is_taken in self.uncommitted if is_taken)
         self.uncommitted = []
         return await self.call(spec.Tx.Commit())
 
@@ -126,7 +145,7 @@ class ClientChannel(Channel):
     def _on_delivery(self, consumer, method, properties, body):
         message = name_in(body)
         if consumer.no_ack:
-            self._side.ledger.taken[message] += 1
+            self._side.ledger.take(message, consumer.queue)
         else:
             self.held.append(Held(self._side.step, consumer, method.delivery_tag, message))
         held = [one.consumer.name for one in self.held].count(consumer.name)
@@ -199,7 +218,7 @@ class Side:
         return text.replace(self.prefix, "")
 
     def begin_step(self):
-        self.step, self.seen = self.step + 1, Observation()
+        self.step, self.seen = self.step + 1, Observation(ever_delivered=self.seen.ever_delivered)
         for channel in self.channels.values():
             if channel.mode is None:
                 channel.forget_unconfirmed()
@@ -223,6 +242,9 @@ class Side:
     def open_channels(self):
         return [channel for channel in self.channels.values() if not channel.closed]
 
+    def note_deletion(self, queue):
+        self.ledger.orphans[queue] += sum(channel.take_orphans(queue) for channel in self.open_channels())
+
     def note_answer(self, channel, answer):
         count = f"({answer.message_count})" if hasattr(answer, "message_count") else ""
         self.seen.add(Aspect.ANSWERS, channel.name, answer.NAME + count)
@@ -237,6 +259,8 @@ class Side:
         await ping(self.channels.values())
         self.seen.held = Counter(consumer for channel in self.open_channels() for consumer in channel.unsettled())
         self.seen.holders = Counter(queue for channel in self.open_channels() for queue in channel.holders())
+        held = Counter(one.consumer.queue for channel in self.open_channels() for one in channel.held_orphans())
+        self.seen.settled_orphans = self.ledger.orphans - held
         return self.seen.outline()
 
     async def _probe(self, queue, owner=OBSERVER):

@@ -80,6 +80,8 @@ class Call(Step):
             side.note_answer(channel, await channel.commit())
         else:
             await channel.ask(method)
+        if self.method == "Queue.Delete" and not method.nowait:
+            side.note_deletion(self.values.get("queue") or channel.last_declared)
         if self.method == "Basic.Qos":
             channel.prefetch = method.prefetch_count
         if self.method.startswith("Basic.Recover"):

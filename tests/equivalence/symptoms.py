@@ -5,7 +5,7 @@ from collections import Counter
 from tests.equivalence.observations import ABSENT, Aspect
 from tests.equivalence.steps import Call, Consume, Crowd, Declare, Get, Retry
 
-RESOURCE_LOCKED, PRECONDITION_FAILED = 405, 406
+ACCESS_REFUSED, RESOURCE_LOCKED, PRECONDITION_FAILED = 403, 405, 406
 SINGLE_CONSUMER = "x-single-active-consumer"
 COUNTS = ("header x-delivery-count", "header x-acquired-count")
 QUORUM_ARGUMENTS = {
@@ -85,12 +85,26 @@ def is_accepted_quorum_argument(difference, scene):
     )
 
 
+def is_other_refusal_of_consumer(difference, scene):
+    """The hook looks for an exclusive consumer before the queue looks at the arguments."""
+    step = scene.step
+    if not isinstance(step, Consume) or difference.aspect != Aspect.CLOSED or not step.arguments:
+        return False
+    queue = step.queue or scene.last_declared(step.channel)
+    exclusive = [one for one in scene.steps if isinstance(one, Consume) and one.exclusive]
+    is_contested = any(one.queue in (queue, "") for one in exclusive)
+    return is_contested and (difference.alone, difference.ours) == ((PRECONDITION_FAILED,), (ACCESS_REFUSED,))
+
+
 def is_redelivered_dead_letter(difference, scene):
     if difference.aspect != Aspect.TRAIT:
         return False
-    was_rejected = any(death["reason"] == "rejected" for death in difference.delivery.traits.get("header x-death", ()))
+    was_delivered = any(
+        death["reason"] == "rejected" or (difference.delivery.message, death["queue"]) in scene.ours.ever_delivered
+        for death in difference.delivery.traits.get("header x-death", ())
+    )
     is_count = difference.subject in COUNTS and difference.ours != ABSENT
-    return was_rejected and (is_count or (difference.subject == "redelivered" and difference.ours))
+    return was_delivered and (is_count or (difference.subject == "redelivered" and difference.ours))
 
 
 def is_refused_get(difference, scene):

@@ -1,13 +1,14 @@
 """Each row that rests on a cause allows its difference and none of its neighbours, and endangers few messages."""
 
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
 from tests.equivalence.allowed import endangered, excuse
 from tests.equivalence.observations import Aspect, Consumer, Delivery, Observation, compare
 from tests.equivalence.scene import Queue, Scene
-from tests.equivalence.steps import Call, Declare, Get, Policy, Publish, Settle
+from tests.equivalence.steps import Call, Consume, Declare, Get, Policy, Publish, Settle
 
 CONSUMER = Consumer("c1", "q1")
 DECLARE, SELECT, COMMIT = Declare("a1", "q1"), Call("a1", "Tx.Select"), Call("a1", "Tx.Commit")
@@ -21,9 +22,9 @@ REFUSES_DLX = DROPS | ROUTE | {"overflow": "reject-publish-dlx"}
 AGAIN = {"redelivered": True}
 
 
-def seen(q1=0, q2=0, *, got=(), traits=(), told=None, answers=None, code=None, held=0):
+def seen(q1=0, q2=0, *, got=(), traits=(), told=None, answers=None, code=None, held=0, orphans=0):
     """The first two are the queues' counts. `told` is the outcome of the message `m1.1`."""
-    observation = Observation(held=+Counter({CONSUMER: held}))
+    observation = Observation(held=+Counter({CONSUMER: held}), settled_orphans=Counter(q1=orphans))
     for message in got:
         observation.add_delivery(Delivery(message, CONSUMER, {"redelivered": False} | dict(traits), 1))
     values = {(Aspect.READY, "q1"): q1, (Aspect.READY, "q2"): q2, (Aspect.PUBLISHED, "m1.1"): told and (told,)}
@@ -46,6 +47,14 @@ def mixed(messages):
     return observation
 
 
+def copies(messages):
+    """A dead letter has the name of the message that has also come directly."""
+    observation = mixed(messages)
+    got = observation.deliveries["q1"]["c1"]
+    got[:] = [replace(one, message=one.message.lower()) for one in got]
+    return observation
+
+
 def policy(definition):
     return Policy("p", "q1", definition)
 
@@ -54,6 +63,36 @@ def died(reason):
     return seen(got=["m1.1"], traits={"header x-death": [{"queue": "q1", "reason": reason}]})
 
 
+def one(message, priority=None, **traits):
+    return seen(got=[message], traits=traits | ({} if priority is None else {"priority": priority}))
+
+
+def ranked(maximum, *, is_quorum):
+    """`m1` goes to `q1`, whose maximum is 3. `m2` and `m3` are dead letters of `q2`, which has this maximum."""
+    steps = [Declare("a1", "q1", {"x-max-priority": 3}), Declare("a1", "q2", TO_Q1 | {"x-max-priority": maximum})]
+    steps += [Publish("a1", "m1", "q1", properties={"priority": 9}), Publish("a1", "m3", "q2")]
+    steps += [Publish("a1", "m2", "q2", properties={"priority": 4})]
+    queues = {name: Queue({"max-priority": 3}, {}) for name in (["q1", "q2"] if is_quorum else ["q1"])}
+    return lambda alone, ours: Scene(steps, None, alone, ours, queues)
+
+
+def dropped_after(*delivered):
+    """The message `a` was dropped at the limit of `q2`, and is redelivered only on our cluster."""
+    death = {"header x-death": [{"queue": "q2", "reason": "maxlen"}]}
+    ours = one("a", **death, **AGAIN)
+    ours.ever_delivered |= set(delivered)
+    return scene({}, [BURST], one("a", **death), ours)
+
+
+TO_Q1 = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "q1"}
+SOURCE, DEAD = Declare("a1", "q2", TO_Q1), {"header x-last-death-queue": "q2"}
+TO_SOURCE, DIRECT = Publish("a1", "M", "q2", commits=False), Publish("a1", "m", "q1")
+REQUEUE, EXCLUSIVE = Settle("a1", "nack", requeue=True), Consume("b1", "q1", "c2", exclusive=True)
+INVALID = Consume("a1", "q1", "c1", {"x-stream-offset": "first"})
+DROPS_HEAD, PRIORITIES = DROPS | {"overflow": "drop-head"}, {"max-priority": 5}
+OVERRIDDEN = [Declare("a1", "q1", {"x-overflow": "drop-head"}), policy(REFUSES), BURST]
+REVERSED = [Declare("a1", "q1", {"x-overflow": "reject-publish"}), policy(DROPS_HEAD), BURST]
+TWO_PRIORITIES = [Publish("a1", f"m{at}", "q1", count=20, properties={"priority": at}) for at in (1, 2)]
 LATE_DLX, QUORUM_ONLY = [DECLARE, policy(REFUSES_DLX), BURST], [policy(DROPS | {"target-group-size": 3}), BURST]
 URGENT = seen(got="b", traits={"priority": 1})
 SHARED = [
@@ -63,6 +102,7 @@ SHARED = [
 ]
 EXPIRING = Publish("a1", "m1", "q1", count=2, properties={"expiration": "100"})
 TO_BOTH = Publish("a1", "m1", "q1", properties={"headers": {"CC": ["q2"]}})
+COMMITS_BURST = [SELECT, BURST]
 FAILED, COMMITTED = seen(code=406), seen(20, answers="Tx.CommitOk")
 # The row that allows all differences, or None if one is left.
 CASES = [
@@ -115,6 +155,8 @@ CASES = [
     ("dead_letter_order", scene({}, [TO_BOTH], mixed("abXY"), mixed("aXbY"))),
     (None, scene({}, [TO_BOTH], mixed("abXY"), mixed("aYbX"))),
     (None, scene({}, [BURST], mixed("abXY"), mixed("aXbY"))),
+    ("dead_letter_order", scene({}, [TO_BOTH], copies("abAB"), copies("AabB"))),
+    (None, scene({}, [TO_BOTH], copies("abAB"), copies("AbaB"))),
     ("requeue_priority", scene({"max-priority": 5}, [BURST], URGENT, seen(got="a", traits=AGAIN))),
     (None, scene({"max-priority": 5}, [BURST], URGENT, seen(got="a"))),
     (None, scene({}, [BURST], URGENT, seen(got="a", traits=AGAIN))),
@@ -126,6 +168,40 @@ CASES = [
     (None, scene(DROPS, [SELECT, UNCOMMITTED, ACK, COMMIT], seen(10), seen(9))),
     ("recreated_queue", scene({}, [SELECT, UNCOMMITTED, DELETE, DECLARE, COMMIT], FAILED, COMMITTED)),
     (None, scene({}, [SELECT, DELETE, DECLARE, UNCOMMITTED, COMMIT], FAILED, COMMITTED)),
+    ("overflow", scene(REFUSES, COMMITS_BURST, seen(13, code=406), seen(11, held=3, answers="Tx.CommitOk"))),
+    (None, scene(REFUSES, COMMITS_BURST, seen(13, code=406), seen(10, held=3, answers="Tx.CommitOk"))),
+    ("prefetch", scene(DROPS, [BURST], seen(got="abc", held=2002), seen(got="a", held=2000))),
+    (None, scene(DROPS, [BURST], seen(1, got="abc", held=2002), seen(got="a", held=2000))),
+    (None, scene({}, [BURST], seen(got="abc", held=2002), seen(got="a", held=2000))),
+    ("late_overflow", scene(REFUSES, OVERRIDDEN, seen(10, told="ack"), seen(11, told="nack"), classic=DROPS_HEAD)),
+    (None, scene(REFUSES, OVERRIDDEN[1:], seen(10, told="ack"), seen(11, told="nack"), classic=DROPS_HEAD)),
+    (None, scene(DROPS_HEAD, OVERRIDDEN, seen(10, told="ack"), seen(11, told="nack"))),
+    (None, scene(DROPS_HEAD, REVERSED, seen(10, told="nack"), seen(10, told="ack"), classic=REFUSES)),
+    ("old_delivery", scene({}, [REQUEUE], seen(12, orphans=1), seen(11, orphans=1))),
+    (None, scene({}, [REQUEUE], seen(12, orphans=1), seen(10, orphans=1))),
+    (None, scene({}, [REQUEUE], seen(12), seen(11))),
+    ("refusal_code", scene({}, [EXCLUSIVE, INVALID], seen(code=406), seen(code=403))),
+    (None, scene({}, [INVALID], seen(code=406), seen(code=403))),
+    (None, scene({}, [EXCLUSIVE, INVALID], seen(), seen(code=403))),
+    ("redelivered_dead_letter", dropped_after(("a", "q2"))),
+    (None, dropped_after(("b", "q2"), ("a", "q3"))),
+    ("requeue_at_limit", scene(DROPS, [REQUEUE], seen(9, got="a", traits=AGAIN), seen(10, got="a", traits=AGAIN))),
+    (None, scene(DROPS, [ACK], seen(9, got="a", traits=AGAIN), seen(10, got="a", traits=AGAIN))),
+    (None, scene(DROPS, [REQUEUE], seen(10, got="a", traits=AGAIN), seen(11, got="a", traits=AGAIN))),
+    ("requeue_dropped", scene(DROPS | PRIORITIES, TWO_PRIORITIES, one("m1.1", 1, **AGAIN), one("m2.1", 2))),
+    (None, scene(DROPS | PRIORITIES, TWO_PRIORITIES, one("m1.1", 1), one("m2.1", 2))),
+    (None, scene(PRIORITIES, TWO_PRIORITIES, one("m1.1", 1, **AGAIN), one("m2.1", 2))),
+    ("priorities", ranked(5, is_quorum=True)(one("m1.1", 9), one("m2.1", 4))),
+    (None, ranked(3, is_quorum=True)(one("m1.1", 9), one("m2.1", 4))),
+    ("priorities", ranked(5, is_quorum=False)(one("m2.1", 4), one("m3.1"))),
+    (None, ranked(5, is_quorum=True)(one("m2.1", 4), one("m3.1"))),
+    ("early_expiry", scene({}, [*SHARED, EXPIRING], seen(3), seen(1))),
+    (None, scene({}, [*SHARED[1:], EXPIRING], seen(3), seen(1))),
+    ("dead_letter_order", scene({}, [SOURCE, SELECT, TO_SOURCE, DIRECT, ACK], mixed("mM"), mixed("Mm"))),
+    (None, scene({}, [SOURCE, SELECT, TO_SOURCE, COMMIT, DIRECT, ACK], mixed("mM"), mixed("Mm"))),
+    ("dead_letter_order", scene({}, [SOURCE, TO_BOTH], one("m1.1"), one("m1.1", **DEAD))),
+    (None, scene({}, [SOURCE, BURST], one("m1.1"), one("m1.1", **DEAD))),
+    (None, scene({}, [SOURCE, TO_BOTH], one("m1.1"), one("m1.1", 1, **DEAD))),
 ]
 
 
@@ -152,6 +228,11 @@ EARLIER = Publish("a1", "m2", "q1")
         (scene(DROPS, SINGLE, seen(held=1), seen(code=405)), {"m1": "single_active_consumer"}),
         (scene({"max-priority": 5}, [EARLIER, EXPIRING], seen(3), seen(1)), {"m1": "early_expiry"}),
         (scene({}, SINGLE, seen(held=1), seen(code=405)), {}),
+        (scene(DROPS, [EARLIER, BURST], seen(got="ab", held=2001), seen(got="a", held=2000)), {"m1": "prefetch"}),
+        (scene(DROPS, [BURST], seen(got="ab", held=2001), seen(1, got="a", held=2000)), {}),
+        (scene(REFUSES, OVERRIDDEN, seen(10), seen(11), classic=DROPS_HEAD), {"m1": "late_overflow"}),
+        (scene(DROPS | PRIORITIES, TWO_PRIORITIES, one("m1.1", 1, **AGAIN), one("m2.1", 2)), {"m1": "requeue_dropped"}),
+        (scene({}, [BURST, REQUEUE], seen(12, orphans=1), seen(11, orphans=1)), {}),
     ],
 )
 def test_a_row_endangers_only_messages_of_the_queue_in_which_it_is_at_work(scene, names):

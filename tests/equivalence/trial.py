@@ -11,11 +11,13 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
 from tests.equivalence.allowed import endangered, excuse
-from tests.equivalence.causes import step_name
+from tests.equivalence.artefacts import bystanders, races_with_ttl
+from tests.equivalence.flows import step_name
 from tests.equivalence.observations import Aspect, compare, lost_messages
 from tests.equivalence.scene import Queue, Scene, settings_of
 from tests.equivalence.side import Side
 from tests.equivalence.steps import SHORT_TTL_MS, Policy, Publish
+from tests.equivalence.wire import TooSlow
 
 QUIET_LOOKS = 5
 POLICY_SECONDS, POLL_SECONDS = 2.0, 0.1
@@ -77,6 +79,7 @@ class Trial:
         self._result = Result()
         self._parting = None  # the finding of the step at which the brokers have parted ways
         self._endangered = {}  # as `endangered` has returned it for that step
+        self._bystanders = set()  # as `bystanders` has returned it for that step
         self._queues, self._counts = {}, defaultdict(list)  # for the scene
 
     async def run(self):
@@ -122,18 +125,22 @@ class Trial:
         return Counter({message: count for message, count in lost if step_name(message) not in self._endangered})
 
     def _all_lost(self):
-        return lost_messages(self._alone.ledger, self._ours.ledger)
+        return lost_messages(self._alone.ledger, self._ours.ledger, self._bystanders)
 
     async def _advance(self, act, position, title):
         for side in self._sides:
             side.begin_step()
+        began = time.monotonic()
         await self._on_both(act)
+        seconds = time.monotonic() - began
         if title == Policy.__name__:
             await self._await_policies()
         await self._settle(lambda: self._parting or self._do_agree(position))
         if not self._parting:
             if any(one.parts_ways or not name for one, name in self._excuses(position)):
                 await self._describe_queues()
+                if races_with_ttl(self._scene(position), seconds):
+                    raise TooSlow
             self._judge(position, title)
             self._queues = {}
 
@@ -197,6 +204,7 @@ class Trial:
                 self._result.findings.append(finding)
         if is_parting:
             self._endangered = endangered(self._scene(position))
+            self._bystanders = bystanders(self._scene(position))
             texts = [f"alone: {text}" for text in self._alone.seen.error_texts[:1]]
             texts += [f"ours: {text}" for text in self._ours.seen.error_texts[:1]]
             self._parting = Finding(position, title, [one for one in others if one.aspect != Aspect.TRAIT], texts)

@@ -1,0 +1,146 @@
+"""Recognizes the causes that change the order of a queue's messages: priorities, and dead letters among others."""
+
+import re
+from dataclasses import replace
+from math import inf
+from operator import gt, lt, ne
+
+from tests.equivalence.flows import (
+    Cause,
+    all_at_a_limit,
+    all_if_dropping,
+    properties_of,
+    step_name,
+    transaction_of,
+)
+from tests.equivalence.observations import Aspect
+from tests.equivalence.steps import (
+    Crowd,
+    Declare,
+)
+
+DEFAULT_PRIORITY, HIGHEST_RANK = 4, 31
+TRAITS_OF_DEATH = re.compile(r"exchange|routing_key|header x-death|header x-(first|last)-death-.*")
+
+
+def _first_swap(flow, identify=lambda one: one.message):
+    """Returns the first pair of deliveries that differ, if both brokers have made as many."""
+    alone, ours = flow.deliveries
+    pairs = zip(alone, ours, strict=True) if len(alone) == len(ours) else ()
+    return next((pair for pair in pairs if ne(*map(identify, pair))), None)
+
+
+def _priorities(deliveries, default=0, highest=inf):
+    return [min(highest, one.traits.get("priority", default)) for one in deliveries]
+
+
+def puts_requeued_first(flow):
+    swap, highest = _first_swap(flow), _highest(flow)
+    return bool(swap) and swap[1].traits["redelivered"] and gt(*_priorities(swap, highest=highest))
+
+
+def drops_requeued_first(flow):
+    """A full classic queue drops the messages with the highest priority, and so still has the requeued one."""
+    swap, highest = _first_swap(flow), _highest(flow)
+    is_full = not flow.refuses and flow.exceeds(flow.published)
+    return is_full and bool(swap) and swap[0].traits["redelivered"] and lt(*_priorities(swap, highest=highest))
+
+
+def less_urgent_messages(flow):
+    priorities = [min(_highest(flow), properties_of(step).get("priority", 0)) for step in flow.publications]
+    return [step for step, priority in zip(flow.publications, priorities, strict=True) if priority < max(priorities)]
+
+
+def _highest(flow):
+    return flow.scene.queues[flow.name].alone.get("max-priority", 0)
+
+
+def _maxima(scene, step):
+    """Returns the `x-max-priority` of each queue that has one, and that this step's messages may reach."""
+    declarations = [one for one in scene.earlier_steps if isinstance(one, Declare | Crowd)]
+    reached = {queue for first in scene.targets(step) for queue in scene.downstream(first)}
+    return {
+        one.queue: one.arguments["x-max-priority"]
+        for one in reversed(declarations)
+        if one.queue in reached and isinstance(one.arguments.get("x-max-priority"), int)
+    }
+
+
+def has_shared_priority(flow):
+    steps = [step for step in flow.publications if "priority" in properties_of(step)]
+    return any(_maxima(flow.scene, step).keys() - {flow.name} for step in steps)
+
+
+def _step_of(delivery, flow):
+    return next((step for step in flow.publications if step.name == step_name(delivery.message)), None)
+
+
+def _rank(delivery, flow):
+    """Returns the priority by which a quorum queue orders this message."""
+    step, priority = _step_of(delivery, flow), delivery.traits.get("priority")
+    if step is None or priority is None:
+        return DEFAULT_PRIORITY
+    maxima = _maxima(flow.scene, step)
+    is_ranked = maxima.keys() <= flow.scene.queues.keys()
+    return min(HIGHEST_RANK, DEFAULT_PRIORITY + min(priority, max([0, *maxima.values()])) if is_ranked else priority)
+
+
+def shares_priorities(flow):
+    """The hook gives a message one rank for all its queues, or leaves it its own priority, where none counts as 4."""
+    swap = _first_swap(flow)
+    if not swap or not has_shared_priority(flow):
+        return False
+    passed, first = (_rank(one, flow) for one in swap)
+    is_levelled = passed == first and gt(*_priorities(swap, highest=_highest(flow)))
+    is_higher = any(lt(*_priorities(swap, default)) for default in (0, DEFAULT_PRIORITY))
+    return flow.drops or is_higher or passed < first or is_levelled
+
+
+def mixes_dead_letters(flow):
+    """The messages from each source keep their order, and two sources can have been set off by one step."""
+    swap = _first_swap(flow, lambda one: (one.message, _source_of(one)))
+    if not swap or _source_of(swap[0]) == _source_of(swap[1]):
+        return False
+    for source in {_source_of(one) for side in flow.deliveries for one in side}:
+        alone, ours = ([one.message for one in side if _source_of(one) == source] for side in flow.deliveries)
+        if any(map(ne, alone, ours)):
+            return False
+    is_fanned_out = any(len(flow.scene.targets(step)) > 1 for step in flow.publications)
+    return all(map(_source_of, swap)) or is_fanned_out or _is_committed_with_source(swap, flow)
+
+
+def _is_committed_with_source(swap, flow):
+    """The transaction of the message that came directly has also published to the dead letter's queue."""
+    direct, dead = sorted(swap, key=lambda one: bool(_source_of(one)))
+    scene, step = flow.scene, _step_of(direct, flow)
+    commits = (replace(scene, earlier_steps=scene.steps[:at], step=one) for at, one in enumerate(scene.steps))
+    together = next((steps for steps in map(transaction_of, commits) if step in steps), [])
+    return any(one in together for one in scene.publications_for(_source_of(dead)))
+
+
+def is_other_copy(difference, flow):
+    """One publication has come both directly and as a dead letter, and each broker delivers another copy here."""
+    if difference.aspect != Aspect.TRAIT or not TRAITS_OF_DEATH.fullmatch(difference.subject):
+        return False
+    pairs = zip(*flow.deliveries, strict=False)
+    sources = next(({*map(_source_of, pair)} for pair in pairs if pair[0] is difference.delivery), set())
+    step = _step_of(difference.delivery, flow)
+    if not step or len(sources) != 2 or None not in sources:
+        return False
+    (source,), targets = sources - {None}, flow.scene.targets(step)
+    return flow.name in targets and any(source in flow.scene.downstream(one) for one in targets - {flow.name})
+
+
+def _source_of(delivery):
+    return delivery.traits.get("header x-last-death-queue")
+
+
+def is_own_delivery(difference, flow):
+    return (difference.aspect, difference.subject) == (Aspect.DELIVERED, flow.name)
+
+
+REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
+SHARED_PRIORITY = Cause(shares_priorities, is_own_delivery, all_if_dropping)
+MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
+OTHER_COPY = Cause(lambda flow: True, is_other_copy)
+REQUEUED_DROPPED = Cause(drops_requeued_first, is_own_delivery, less_urgent_messages)
