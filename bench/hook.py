@@ -16,8 +16,8 @@ from pika.adapters.blocking_connection import BlockingChannel
 from bench.cpu_time import cpu_seconds
 from bench.rivals import Say
 from bench.table import Row, middle
-from tests.integration.quorum_site import VHOST, Site, new_site
 from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.quorum_site import VHOST, Site, new_site
 from tests.support.common import wait_until
 
 MESSAGES, BURST, DECLARATIONS, CALLS = 10_000, 2000, 200, 100_000

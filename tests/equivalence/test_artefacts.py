@@ -6,11 +6,11 @@ from types import SimpleNamespace
 import pytest
 
 from tests.equivalence.artefacts import bystanders, races_with_ttl
+from tests.equivalence.examples import BURST, COMMITTED, CONSUMER, FAILED, REFUSES, SELECT, scene
 from tests.equivalence.observations import Ledger, lost_messages
 from tests.equivalence.scene import settings_of
 from tests.equivalence.side import ClientChannel, Held
 from tests.equivalence.steps import Declare, Publish
-from tests.equivalence.test_causes import BURST, COMMITTED, CONSUMER, FAILED, REFUSES, SELECT, scene
 
 BESIDE = [SELECT, Publish("a1", "m2", "q2", commits=False), BURST]
 REFUSING = {"x-max-length": 3, "x-overflow": "reject-publish"}

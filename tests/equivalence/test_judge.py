@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.equivalence import test_causes
+from tests.equivalence import examples
 from tests.equivalence.allowed import ALLOWED, excuse
 from tests.equivalence.generator import PARTS, generate
 from tests.equivalence.observations import Aspect, Consumer, Delivery, Ledger, Observation, compare, lost_messages
@@ -139,12 +139,12 @@ def test_a_row_allows_its_difference_and_no_similar_one(row, steps, alone, ours)
 
 
 def test_each_row_has_a_case():
-    assert {case[0] for case in CASES + test_causes.CASES} == {None, *(row.name for row in ALLOWED)}
+    assert {case[0] for case in CASES + examples.CASES} == {None, *(row.name for row in ALLOWED)}
 
 
 def test_each_row_stands_in_the_manual():
     lines = (Path(__file__).parents[2] / "docs/queues.md").read_text().splitlines()
-    rows = [f"| `{row.name}` | {row.sentence} |" for row in ALLOWED]
+    rows = [f"| {row.sentence} |" for row in ALLOWED]
 
     missing = [row for row in rows if not any(line.startswith(row) for line in lines)]
 

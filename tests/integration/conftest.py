@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator, Mapping
 import pytest
 
 from rmqcluster.client.servers import Servers
-from tests.integration.quorum_site import Site, new_site
 from tests.support.clusters.cluster import Cluster
+from tests.support.clusters.quorum_site import Site, new_site
 from tests.support.clusters.shared import pytest_runtest_makereport, shared  # noqa: F401 - the first is a hook
 
 Make = Callable[..., Cluster]

@@ -6,8 +6,8 @@ from itertools import islice
 import pytest
 
 from rmqcluster.broker.http import api_path
-from tests.integration.quorum_site import VHOST
 from tests.support.clusters.cluster import await_ready, drain
+from tests.support.clusters.quorum_site import VHOST
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 TO_DEAD = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}

@@ -4,8 +4,8 @@ import pytest
 from pika import BasicProperties
 from pika.exceptions import ChannelClosedByBroker
 
-from tests.integration.quorum_site import VHOST
 from tests.support.clusters.cluster import await_ready
+from tests.support.clusters.quorum_site import VHOST
 
 PRIORITIES = [None, 0, 2, 255, 5, None, 1, 3, 9, 0, 4, 30, 2]
 CLASSIC = {"x-queue-type": "classic"}

@@ -11,7 +11,7 @@ import pytest
 from pika import BasicProperties
 from pika.exceptions import AMQPError
 
-from tests.integration.quorum_site import new_site
+from tests.support.clusters.quorum_site import new_site
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 TO_JOBS = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "jobs"}

@@ -8,8 +8,8 @@ import pytest
 from pika.exceptions import ChannelClosedByBroker, NackError
 
 from rmqcluster.broker.http import api_path
-from tests.integration.quorum_site import VHOST
 from tests.support.clusters.cluster import await_ready, drain, get_message
+from tests.support.clusters.quorum_site import VHOST
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 QUORUM = {"x-queue-type": "quorum"}
