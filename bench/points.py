@@ -23,11 +23,11 @@ from bench.rivals import Say
 from bench.saturation import Flood, floods, take_turn
 from bench.sides import Side
 from bench.table import Row, middle, spread
+from rmqcluster.backups.storing.points import objects
+from rmqcluster.backups.storing.points.repository import Repository
+from rmqcluster.backups.storing.points.writer import PointWriter
 from rmqcluster.deploy.backups.keys import BackupKey
-from rmqcluster.operate.backup.points import objects
-from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
-from rmqcluster.operate.backup.points.repository import Repository
-from rmqcluster.operate.backup.points.writer import PointWriter
+from rmqcluster.destinations.directory_storage import DirectoryStorage
 from tests.support.clusters.netcluster import machine
 from tests.support.points import add_point
 

@@ -37,7 +37,7 @@ CLIENT_ROOMS = {
     "sqlalchemy": {"tasks"},
     "alembic": {"tasks"},
     "cronsim": {"tasks"},
-    "cryptography": {"pki"},
+    "cryptography": {"pki", "ssh_keys"},
     "asgiref": {"django"},
     "django": {"django"},
 }
@@ -67,7 +67,7 @@ def room(path: Path) -> str:
     """Its package, or its subpackage where that has rules of its own."""
     package, part, *_ = (*path.relative_to(PACKAGE).with_suffix("").parts, "")
     is_divided = package in ("base", "cluster", "deploy", "supervisor")
-    return part if is_divided or part in ("application", "protocol", "transfer", "worker") else package
+    return part if is_divided or part in ("application", "protocol", "ssh_keys", "transfer", "worker") else package
 
 
 @cache
@@ -209,10 +209,10 @@ def test_banned_calls() -> None:
 MAY_USE_SUBPROCESS = {
     "base/process/programs.py",
     *("base/process/children.py", "base/process/launch.py", "deploy/demo/services.py"),  # programs that keep running
-    *("deploy/hosts/ssh.py", "operate/backup/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
-    "operate/backup/points/piped.py",  # likewise, and kept open between calls
+    *("deploy/hosts/ssh.py", "base/process/streams.py", "tasks/worker/slots.py"),  # conversations over pipes
+    "destinations/piped.py",  # likewise, and kept open between calls
     "deploy/hosts/data_move.py",  # a program that the agent's later requests ask about
-    "operate/backup/throw_away_broker.py",  # a program that ends when its pipe closes
+    "backups/restoring/throw_away_broker.py",  # a program that ends when its pipe closes
     "broker/node/relay.py",  # a conversation over a socket
     "deploy/hosts/login_shell.py",  # a filter between pipes, which imports nothing of ours
 }

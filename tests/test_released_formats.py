@@ -4,15 +4,21 @@ so each test shows that the record has an effect.
 
 import os
 import re
+import subprocess
+import sys
+import sysconfig
 from importlib import import_module
 from importlib.util import find_spec
 from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.backups import destination_check
 from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
+from rmqcluster.cli.swarm.points import program
 from rmqcluster.cluster.core.risks import DAY_SECONDS, Risk
+from rmqcluster.destinations import piped
 from rmqcluster.supervisor.notify.reminders import RISK_TOPICS, STEADY_SECONDS, Reminders
 from rmqcluster.supervisor.run.notifier import RISKS_FILE
 from tests.support import releases
@@ -41,6 +47,8 @@ for topic in RISK_TOPICS:
 pathlib.Path(sys.argv[1], RISKS_FILE).write_text(reminders.as_text())
 print(*RISK_TOPICS)
 """
+# With these, a command of 0.19.0 reaches its backup service. The changelog says that it has to be updated.
+MOVED_PROGRAMS = {f"rmqcluster.operate.backup.points.{name}" for name in ("destination_check", "piped")}
 JANITOR = "rmqcluster/broker/erlang/janitor/rmqcluster_janitor.erl"
 MANDATE = "rmqcluster/broker/erlang/conversion/rmqcluster_mandate.erl"
 
@@ -116,9 +124,23 @@ def test_the_programs_that_it_runs_in_our_images_are_there(release):
     sources = "".join(file.read_text() for file in (release / "rmqcluster").rglob("*.py"))
     names = set(re.findall(r'(?:"-m", |^MODULE = )"(rmqcluster\.[\w.]+)"', sources, re.MULTILINE))
 
-    assert {"rmqcluster.operate.targets.requests", "rmqcluster.operate.backup.points.piped"} < names
-    for name in names:
+    assert {"rmqcluster.operate.targets.requests", *MOVED_PROGRAMS} < names
+    for name in names - MOVED_PROGRAMS:
         assert not hasattr(import_module(name), "__path__") or find_spec(f"{name}.__main__"), name
+
+
+@pytest.mark.parametrize("is_released", [True, False])
+def test_our_programs_for_the_backup_service_start_in_its_image_and_in_ours(release, is_released, tmp_path):
+    def complaint(module, *arguments):
+        root = release if is_released else releases.ROOT
+        # An image has only its own release, so a development install of ours must not be found.
+        path = os.pathsep.join([str(root), sysconfig.get_path("purelib")])
+        argv = [sys.executable, "-S", *program(module)[1:], *arguments]
+        environment = {"PYTHONPATH": path, "BACKUP_TO": "nowhere", piped.TOKEN_VARIABLE: "token"}
+        return subprocess.run(argv, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False).stderr
+
+    assert complaint(destination_check.MODULE).startswith("BACKUP_TO must be")
+    assert complaint(piped.MODULE, "listen", str(tmp_path), "no-port").startswith("invalid literal for int()")
 
 
 def assert_same_code(release, file, pattern):

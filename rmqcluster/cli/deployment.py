@@ -11,6 +11,7 @@ from typing import Any, Generic, TypeVar
 import click
 from click.core import ParameterSource
 
+from rmqcluster.backups.reading.database import TaskDatabase
 from rmqcluster.base.commands import DemoCommand
 from rmqcluster.cli.app_environment import AppEnvironment
 from rmqcluster.cli.log_lines import LogQuery
@@ -18,11 +19,10 @@ from rmqcluster.cli.named_cluster import running_command
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cli.validate import CheckResult
-from rmqcluster.deploy.backups.destination import Destination
 from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import RmqclusterError, WrongArgument
-from rmqcluster.operate.backup.database import TaskDatabase
-from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.base import ClusterTarget
 
 Target = TypeVar("Target", bound=ClusterTarget)

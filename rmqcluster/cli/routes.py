@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import Command
 from rmqcluster.cli import forwarding
 from rmqcluster.cli.named_cluster import running_command
 from rmqcluster.cli.terminal import ended_in_order, say, warn
 from rmqcluster.errors import BrokerUnavailable, ExitCode, NotRunning, StoreUnavailable, WrongArgument
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import Endpoint
 from rmqcluster.operate.targets.local import LocalTarget

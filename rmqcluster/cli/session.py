@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 import click
 
+from rmqcluster.access.session import Session as Session
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.cli import routes
 from rmqcluster.cli.named_cluster import STACK_OPTION, current_target, demo_option, running_command, stack_option
 from rmqcluster.deploy.releases import refuse_old
-from rmqcluster.operate.session import Session as Session
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import Endpoint
 

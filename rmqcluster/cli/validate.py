@@ -16,6 +16,7 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.config import host_settings
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.sources import Reader
@@ -26,7 +27,6 @@ from rmqcluster.broker.conf.findings import Findings
 from rmqcluster.broker.version import find_scripts
 from rmqcluster.errors import ConfigurationError, ExitCode, StoreRefused, StoreUnavailable
 from rmqcluster.operate import host_service
-from rmqcluster.operate.session import Session
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,8 @@ This is for a broker of which a part hangs: an orderly stop would wait for that 
 from collections.abc import Callable
 from typing import Any
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import Say
@@ -20,10 +22,8 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.stop_costs import Stop
 from rmqcluster.errors import Busy, CommandFailed, OperationRefused, RmqclusterError
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
 from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.operation_progress import operator
-from rmqcluster.operate.session import Session
 
 Evaluate = Callable[[str, str, float], Any]  # takes a node, an Erlang expression and a timeout in seconds
 ANSWER_SECONDS = 20.0

@@ -7,10 +7,10 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 
+from rmqcluster.access.session import Session
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.core.remarks import Code
 from rmqcluster.cluster.core.sightings import IS_ROLLOUT
-from rmqcluster.operate.session import Session
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.base.config.settings import Secret
@@ -16,7 +17,6 @@ from rmqcluster.cluster.control import members
 from rmqcluster.cluster.core.operations import NO_KEYRING
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import Busy, CommandFailed, ConfigurationError, OperationRefused
-from rmqcluster.operate.session import Session
 
 
 def unreachable(cookies: Mapping[str, Secret | None], new: Secret | None) -> list[str]:

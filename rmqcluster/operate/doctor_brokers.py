@@ -6,6 +6,8 @@ Where a check takes `ask`, that returns the management API's answer for a path, 
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie, own_first
+from rmqcluster.access.session import Session
 from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.base.commands import Advice, ToolCommand, with_names
 from rmqcluster.base.config import table
@@ -23,10 +25,8 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.status.format import names, shown
 from rmqcluster.cluster.status.model import Status
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.operate.broker_choice import evaluator, members_cookie, own_first
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_queues import OVERVIEW, as_mapping, named
-from rmqcluster.operate.session import Session
 
 MANAGEMENT = "management API"
 STATISTICS_OVERVIEW = "/api/overview?columns=disable_stats"

@@ -2,11 +2,11 @@
 
 from dataclasses import replace
 
+from rmqcluster.access.session import Session
 from rmqcluster.cluster.control.plans import Plan
 from rmqcluster.cluster.status.format import in_full, name
 from rmqcluster.deploy.rollout import transient
 from rmqcluster.errors import CommandFailed, ConfigurationError
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.survey_probes import transient_messages
 
 COUNT_SECONDS = 15.0  # less than in a rollout, because a member may be drained for the very reason that it hangs

@@ -9,6 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 
+from rmqcluster.access.session import Session
+from rmqcluster.backups.model.contents import BACKUP_PARAMETER
 from rmqcluster.base.commands import FINALIZE, STATUS
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.broker.admin.flags_api import READ_SECONDS, REPLY_SECONDS, Features, FlagsApi, StillEnabling
@@ -23,10 +25,8 @@ from rmqcluster.cluster.core.versions import KHEPRI, MESSAGE_BACKUPS
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused, StoreUnavailable
 from rmqcluster.operate import khepri, machine_versions
-from rmqcluster.operate.backup.contents import BACKUP_PARAMETER
 from rmqcluster.operate.machine_versions import OldMachine
 from rmqcluster.operate.operation_progress import operator
-from rmqcluster.operate.session import Session
 
 ENABLE_SECONDS = 1800.0  # for one flag: the migration to Khepri copies every queue and binding
 SETTLE_SECONDS = 60.0  # for the cluster to be ready for a flag, and to report the flags as enabled

@@ -15,13 +15,13 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import IO, TYPE_CHECKING, Any
 
+from rmqcluster.base.process.streams import CHUNK_BYTES, Piped
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, ExitCode, RmqclusterError
-from rmqcluster.operate.backup.streams import CHUNK_BYTES, Piped
 
 if TYPE_CHECKING:
-    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.access.operator_side import Operator
 
 WRITE = b"w"  # append this to the file
 READ = b"r"  # send the next part of the file

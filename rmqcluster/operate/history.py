@@ -3,13 +3,13 @@
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
+from rmqcluster.access.session import Session
 from rmqcluster.cluster.core.history_days import as_kept, in_order
 from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.store.history import EventHistory
 from rmqcluster.cluster.store.history_exchange import HistoryFetcher
 from rmqcluster.cluster.store.keys import EVENTS_KEPT
 from rmqcluster.errors import StoreUnavailable
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.status_sources import ADDRESSES_MAX
 
 

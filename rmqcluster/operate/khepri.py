@@ -8,14 +8,14 @@ and restarts the plugins afterwards.
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import FINALIZE, STATUS
 from rmqcluster.base.retry import Retry
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.khepri_move import MoveOutcome, PluginSurvey
 from rmqcluster.cluster.core.queues.plugin_data import DRAIN, MANUAL, PluginData, why_not_migrate
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
-from rmqcluster.operate.session import Session
 
 POLL_SECONDS = 1.0
 

@@ -14,6 +14,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from rmqcluster.access.broker_choice import ask_a_broker, evaluator, members_cookie, read_api
+from rmqcluster.access.session import Session
 from rmqcluster.base.amounts import plural
 from rmqcluster.base.text import listed
 from rmqcluster.broker.admin.logins import administrator_logins
@@ -28,9 +30,7 @@ from rmqcluster.cluster.core.queues.single_copies import OnlyCopies
 from rmqcluster.cluster.status.format import in_full, shown
 from rmqcluster.cluster.status.queue_problems import queue_rows
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.operate.broker_choice import ask_a_broker, evaluator, members_cookie, read_api
 from rmqcluster.operate.khepri import read_plugins
-from rmqcluster.operate.session import Session
 
 # Both listings are needed: with totals, 4.2 leaves out the queues that are down, and without them 3.10 names no
 # replicas.

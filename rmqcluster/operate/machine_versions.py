@@ -7,13 +7,13 @@ runs version 3 confirms messages and discards them, and its first consumer makes
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import Command
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError, OperationRefused
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
-from rmqcluster.operate.session import Session
 
 FLAG = "rabbitmq_4.0.0"
 VERSION_MIN = 4

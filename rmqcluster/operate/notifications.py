@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.config.host_settings import settings_file
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Settings
@@ -16,7 +17,6 @@ from rmqcluster.cluster.core.records import Event
 from rmqcluster.cluster.store.keys import EVENTS_KEPT
 from rmqcluster.deploy.demo import layout, node, state
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.operate.session import Session
 from rmqcluster.supervisor.notify import messages
 from rmqcluster.supervisor.notify.delivery import Courier
 from rmqcluster.supervisor.notify.outbox import DELIVERED, UNDELIVERED

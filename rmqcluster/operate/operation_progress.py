@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import STATUS, from_member
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
@@ -30,7 +31,6 @@ from rmqcluster.cluster.status.format import shown
 from rmqcluster.cluster.store.redis_store import RedisStore
 from rmqcluster.errors import ExitCode, StoreUnavailable
 from rmqcluster.operate.operator_name import operator_name
-from rmqcluster.operate.session import Session
 
 POLL_SECONDS = 1.0
 LAST_WORD_SECONDS = 0.2  # how long to wait for one more event after a failure

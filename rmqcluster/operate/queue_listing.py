@@ -5,6 +5,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
+from rmqcluster.access.broker_choice import ask_a_broker
+from rmqcluster.access.session import Session
 from rmqcluster.base.broker_statistics import read_despite_statistics, without_statistics
 from rmqcluster.broker.admin.listings import TOTAL_PATH
 from rmqcluster.broker.admin.logins import Logins, administrator_logins
@@ -12,8 +14,6 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.status.queue_problems import PATH, Queue, queue_rows, queues_of
 from rmqcluster.errors import BrokerUnavailable
-from rmqcluster.operate.broker_choice import ask_a_broker
-from rmqcluster.operate.session import Session
 
 READ_SECONDS = 10.0
 PARAMETERS_PATH = "/api/global-parameters"

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, TypeVar
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.reader_key import reader_login
 from rmqcluster.base.config.settings import Settings
@@ -39,7 +40,6 @@ from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.deploy.rollout.survey import without_full_queues
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError, StoreRefused, StoreUnavailable
-from rmqcluster.operate.session import Session
 from rmqcluster.supervisor.api.document import FROM_MONITOR
 from rmqcluster.supervisor.api.task_health import as_deployed, read_task_health
 

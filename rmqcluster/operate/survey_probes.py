@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.settings import Account, Rights, Settings, TlsSettings
 from rmqcluster.base.config.tls_context import client_context
@@ -15,8 +17,6 @@ from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.logins import AMQPS, LoginCheck, LoginOutcome
 from rmqcluster.deploy.rollout.model import MessageCheck, MessageOutcome
 from rmqcluster.errors import CommandFailed, WrongArgument
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
-from rmqcluster.operate.session import Session
 
 DETAIL_CHARACTERS_MAX = 300
 COUNT_SECONDS = 60.0

@@ -12,6 +12,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from rmqcluster.access.broker_choice import administrator, member_servers
+from rmqcluster.access.session import Session
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.suggestions import did_you_mean
 from rmqcluster.base.text import printable
@@ -21,8 +23,6 @@ from rmqcluster.broker.http import ManagementClient, StatusError, api_path
 from rmqcluster.client.servers import Servers
 from rmqcluster.cluster.core.queues.helpers import MOVER_ACCOUNT, MOVER_EXCHANGE
 from rmqcluster.errors import RmqclusterError, WrongArgument
-from rmqcluster.operate.broker_choice import administrator, member_servers
-from rmqcluster.operate.session import Session
 
 ACCOUNT = re.compile(rf"{MOVER_ACCOUNT}(\d+)-[0-9a-f]{{8}}")  # the number is when it was created, in Unix seconds
 TAGS = "impersonator,policymaker"

@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import Callable
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.retry import Retry, changes
 from rmqcluster.base.text import Say
 from rmqcluster.cluster.control import guards, members, scaling
@@ -22,7 +23,6 @@ from rmqcluster.cluster.status.model import Status
 from rmqcluster.errors import Busy, ExitCode, OperationRefused, RmqclusterError, StoreUnavailable
 from rmqcluster.operate.losses import classic_queues, plugin_refusal
 from rmqcluster.operate.operation_progress import OperationOutcome, ask
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.status_sources import read_status
 
 # How long each wait goes on while no copy or boot advances, unless the operator has set a limit.

@@ -4,13 +4,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.access.broker_choice import administrator, ask_a_broker, first_evaluation, preferring
 from rmqcluster.base.config.load import load
 from rmqcluster.broker.account import MONITOR_USER
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.cli.watch.doctor import _asking_once
 from rmqcluster.cluster.core.model import Announcement, BrokerPhase, DiskKind, StoreView, View
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.operate.broker_choice import administrator, ask_a_broker, first_evaluation, preferring
 from rmqcluster.operate.doctor_brokers import connection_limits
 from rmqcluster.operate.losses import classic_queues
 from rmqcluster.operate.queue_listing import list_queues

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import Advice, Command, Here, ServiceCommand, Shell
 from rmqcluster.base.config import container_setup
 from rmqcluster.base.hosting import Hosting
@@ -21,7 +22,6 @@ from rmqcluster.cluster.core.remarks import QueueNote
 from rmqcluster.cluster.core.repairs import REPAIRS
 from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.swarm.engine.client import Engine
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.targets.choice import Endpoint, Named, chosen
 from rmqcluster.operate.targets.opening import open_target
 from tests.support.builders.failure_cases import ALL, CASES, M1, M2, M3, POLICY, reading, said, status

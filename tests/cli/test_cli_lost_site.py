@@ -9,6 +9,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.backups.model.contents import Inventory
+from rmqcluster.backups.model.manifest import Manifest
+from rmqcluster.backups.restoring import new_site
+from rmqcluster.backups.storing.files import archive
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.definitions.desired import with_hash
 from rmqcluster.cli.main import run
@@ -16,7 +20,7 @@ from rmqcluster.cli.maintain import lost_site, restore, restore_progress
 from rmqcluster.cli.maintain.passwords_for_points import leave_passwords
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER
-from rmqcluster.deploy.backups import new_site, sealing
+from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles, SavedFile
 from rmqcluster.deploy.backups.keys import BackupKeys, read_keys
 from rmqcluster.deploy.backups.service_setup import BackupSetup
@@ -27,9 +31,6 @@ from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import Image
 from rmqcluster.deploy.swarm.project import directory
 from rmqcluster.errors import NotRunning, OperationRefused
-from rmqcluster.operate.backup import archive
-from rmqcluster.operate.backup.archive import Manifest
-from rmqcluster.operate.backup.contents import Inventory
 
 AT = datetime(2026, 3, 1, 3, 17, tzinfo=UTC)
 DEPLOY = lost_site._deploy

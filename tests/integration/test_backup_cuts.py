@@ -10,9 +10,9 @@ from itertools import pairwise
 
 import pytest
 
+from rmqcluster.backups.model.batches import Omission
+from rmqcluster.backups.reading import cut
 from rmqcluster.broker.erlang import json_answer
-from rmqcluster.operate.backup import cut
-from rmqcluster.operate.backup.batches import Omission
 from tests.integration.movers import NUMBER, body, moving, properties
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.cuts import Cuts, change_a_byte

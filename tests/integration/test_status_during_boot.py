@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from rmqcluster.operate.session import Session
+from rmqcluster.access.session import Session
 from rmqcluster.operate.status_sources import read_status
 from tests.support.common import PATIENCE_SECONDS
 

@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.errors import BrokerUnavailable
 from rmqcluster.operate import framing
-from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.messages.files import LocalOperator
 
 

@@ -2,9 +2,9 @@
 
 from types import SimpleNamespace
 
+from rmqcluster.access.broker_choice import members_cookie
 from rmqcluster.base.config.keyring import COOKIE_FILE, KEYRING_FILE
 from rmqcluster.base.config.load import load
-from rmqcluster.operate.broker_choice import members_cookie
 
 
 def test_it_is_the_new_one_once_a_rotation_has_switched_the_brokers(tmp_path):

@@ -44,7 +44,7 @@ class Case:
 
     @property
     def directory(self) -> str:
-        """The one directly below tests/, or a part of it such as `operate/backup`, or nothing."""
+        """The one directly below tests/, or a part of it such as `operate/transfer`, or nothing."""
         names = [name for name in self.path.split("/")[1:] if not name.endswith(".py")]
         return "/".join(names[: 2 if names and names[0] in DIVIDED else 1])
 

@@ -4,11 +4,11 @@ import json
 import struct
 from collections import defaultdict
 
-from rmqcluster.operate.backup import cut as cutting
-from rmqcluster.operate.backup.blob import Blob
-from rmqcluster.operate.backup.connection import Brokers
-from rmqcluster.operate.backup.held import HeldQueue, batches
-from rmqcluster.operate.session import Session
+from rmqcluster.access.session import Session
+from rmqcluster.backups.model.blob import Blob
+from rmqcluster.backups.model.held import HeldQueue, batches
+from rmqcluster.backups.reading import cut as cutting
+from rmqcluster.backups.reading.connection import Brokers
 
 
 class Cuts:

@@ -5,17 +5,17 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from rmqcluster.backups.model.batches import SavedQueue
+from rmqcluster.backups.model.contents import Inventory, Replicated
+from rmqcluster.backups.model.held import ROW, ROW_COUNT, HeldQueue, SavedPart
+from rmqcluster.backups.model.manifest import Manifest
+from rmqcluster.backups.model.summary import Pin, PointSummary
+from rmqcluster.backups.storing.points.draft import Draft
+from rmqcluster.backups.storing.points.point import Point, PointContents
+from rmqcluster.backups.storing.points.repository import Repository
+from rmqcluster.backups.storing.points.writer import PointWriter
 from rmqcluster.deploy.backups.keys import BackupKey
-from rmqcluster.operate.backup.archive import Manifest
-from rmqcluster.operate.backup.batches import SavedQueue
-from rmqcluster.operate.backup.contents import Inventory, Replicated
-from rmqcluster.operate.backup.held import ROW, ROW_COUNT, HeldQueue, SavedPart
-from rmqcluster.operate.backup.points.draft import Draft
-from rmqcluster.operate.backup.points.point import Point, PointContents
-from rmqcluster.operate.backup.points.repository import Repository
-from rmqcluster.operate.backup.points.storage import Storage
-from rmqcluster.operate.backup.points.summary import Pin, PointSummary
-from rmqcluster.operate.backup.points.writer import PointWriter
+from rmqcluster.destinations.storage import Storage
 
 START = datetime(2026, 3, 2, 9, 30, tzinfo=UTC)
 EVERY_SECONDS = 60

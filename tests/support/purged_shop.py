@@ -3,12 +3,14 @@
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
+from rmqcluster.backups import taking
+from rmqcluster.backups.deciding.rescues import LossRecord
+from rmqcluster.backups.model.batches import Batch, Omission, SavedQueue
+from rmqcluster.backups.model.message_choice import BacklogSurvey, LiveQueue
+from rmqcluster.backups.reading import brokers
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring import message_restoring, sources
 from rmqcluster.cluster.core.queues.purges import LossKind, QueueLoss
-from rmqcluster.operate.backup import brokers, message_restoring, sources, taking
-from rmqcluster.operate.backup.batches import Batch, Omission, SavedQueue
-from rmqcluster.operate.backup.message_choice import BacklogSurvey, LiveQueue
-from rmqcluster.operate.backup.rescues import LossRecord
-from rmqcluster.operate.backup.site import BackupSite
 from tests.support.backup_rig import queue
 
 DAY = timedelta(days=1)

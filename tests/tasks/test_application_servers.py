@@ -15,10 +15,10 @@ from threading import Event
 import psycopg
 import pytest
 
+from rmqcluster.access.session import Session
+from rmqcluster.backups.reading.site import local_database
 from rmqcluster.deploy.demo import layout
 from rmqcluster.deploy.demo.tcp_ports import free_ports
-from rmqcluster.operate.backup.site import local_database
-from rmqcluster.operate.session import Session
 from rmqcluster.tasks import AsyncTasks, DatabaseUnavailable, StillRunning, Tasks, pooling, waiting
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage.database import connect

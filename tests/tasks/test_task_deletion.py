@@ -9,9 +9,9 @@ from contextlib import closing
 import psycopg
 import pytest
 
+from rmqcluster.backups.reading.database import TaskDatabase
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.errors import OperationRefused, WrongArgument
-from rmqcluster.operate.backup.database import TaskDatabase
-from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.storage import deletion
 from rmqcluster.tasks.storage.database import connect, execute

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from rmqcluster.operate.backup.database import TaskDatabase
-from rmqcluster.operate.backup.streams import Piped
+from rmqcluster.backups.reading.database import TaskDatabase
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.tasks import DatabaseUnavailable, Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.scheduling.health import HealthProbe, read_facts

@@ -7,12 +7,12 @@ import random
 
 import pytest
 
+from rmqcluster.backups.model.blob import Blob
+from rmqcluster.backups.model.tasks import HeldTasks
+from rmqcluster.backups.reading import task_saving
+from rmqcluster.backups.reading.database import TaskDatabase
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.errors import CommandFailed
-from rmqcluster.operate.backup.blob import Blob
-from rmqcluster.operate.backup.database import TaskDatabase
-from rmqcluster.operate.backup.points import task_saving
-from rmqcluster.operate.backup.points.tasks import HeldTasks
-from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.tasks import Tasks
 from rmqcluster.tasks.definition import Definition
 from rmqcluster.tasks.migrations.first_tables import REVISION

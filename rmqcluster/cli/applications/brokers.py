@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING
 
+from rmqcluster.access.broker_choice import application_login, member_servers
 from rmqcluster.cli.session import Session
-from rmqcluster.operate.broker_choice import application_login, member_servers
 
 if TYPE_CHECKING:  # few commands need pika
     from rmqcluster.client.servers import BusSettings, Servers

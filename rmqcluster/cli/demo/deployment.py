@@ -25,7 +25,6 @@ from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.cluster.status.warnings import summary_line
-from rmqcluster.deploy.backups.destination import Destination
 from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
 from rmqcluster.deploy.backups.service_setup import destination_of, is_wanted
 from rmqcluster.deploy.demo import (
@@ -44,9 +43,10 @@ from rmqcluster.deploy.demo import (
 )
 from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.state import HOST, DemoState
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.directory_storage import DirectoryStorage
+from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
-from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
-from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.local import DemoTarget
 
 NAME = "demo"  # what has to be typed to confirm `clean`
@@ -257,7 +257,7 @@ def _check_new_destination(demo_path: Path, request: DemoRequest, *, only_plan: 
     values = backups.wanted(before, request.backup_settings or {})
     if values == before or not is_wanted(values) or (destination := destination_of(Path(), values)) is None:
         return
-    from rmqcluster.operate.backup.points import destination_check  # Its libraries are slow to load.
+    from rmqcluster.backups import destination_check  # Its libraries are slow to load.
 
     keys = (find_keys(demo_state.directory) if demo_state else None) or BackupKeys.generate()
     try:

@@ -15,8 +15,8 @@ class SurveyingMachine(Machine):
     def survey(self, arguments: Sequence[str], variables: Mapping[str, str]) -> bytes:
         """Return the output of `survey` with the member's present settings and these variables."""
         # Imported late, because only a rollout needs them.
+        from rmqcluster.access.session import Session
         from rmqcluster.cli.watch.survey import survey_output
-        from rmqcluster.operate.session import Session
 
         os.chdir(layout.HOME)
         _replace_environment(variables)

@@ -1,5 +1,6 @@
 """What `up` does for the backup service on hosts over ssh, before and after the members' change."""
 
+from rmqcluster.backups.reading.brokers import BackupRequest
 from rmqcluster.cli.maintain.passwords_for_points import leave_passwords
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cluster.core.points import SERVICE_REMOVED
@@ -7,7 +8,6 @@ from rmqcluster.deploy.hosts.backups import NAME, HostBackups
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.rollout.model import RolloutPlan
 from rmqcluster.deploy.swarm.project import gitignore
-from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.targets.over_ssh import SshTarget
 
 
@@ -15,7 +15,7 @@ def checked(plan: RolloutPlan, backups: HostBackups, fleet: HostFleet, *, only_p
     """Try a new destination from this machine, and return the plan with what that has shown."""
     if plan.refusals or backups.setup is None or not backups.new_destinations():
         return plan
-    from rmqcluster.operate.backup.points import destination_check  # the hosts lack its libraries
+    from rmqcluster.backups import destination_check  # the hosts lack its libraries
 
     has_data = any(facts.has_data for facts in fleet.facts.values())
     is_stopped = not fleet.started

@@ -16,16 +16,16 @@ from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.backups import sealing
-from rmqcluster.deploy.backups.destination import Destination, DirectoryDestination
 from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.backups.service_setup import destination_of
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.backups import saved_files
 from rmqcluster.deploy.swarm.project import gitignore
+from rmqcluster.destinations.destination import Destination, DirectoryDestination
+from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import (
     RmqclusterError,
 )
-from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.over_ssh import SshTarget
 
 

@@ -10,9 +10,9 @@ from rmqcluster.deploy.hosts.backups import deployed_keys
 from rmqcluster.deploy.hosts.fleet import HostFleet
 from rmqcluster.deploy.hosts.project import host_of
 from rmqcluster.deploy.hosts.ssh import SshHost
+from rmqcluster.destinations.piped import AbsentStorage
+from rmqcluster.destinations.storage import ReadableStorage, StorageFailed
 from rmqcluster.errors import CommandFailed, PlatformUnavailable
-from rmqcluster.operate.backup.points.piped import AbsentStorage
-from rmqcluster.operate.backup.points.storage import ReadableStorage, StorageFailed
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,14 +4,14 @@ from typing import TypeVar
 
 import click
 
+from rmqcluster.backups.reading import site
+from rmqcluster.backups.reading.database import TaskDatabase
 from rmqcluster.cli.deployment import ClusterDeployment
 from rmqcluster.cli.watch.queues import queues
 from rmqcluster.cli.watch.status import status
 from rmqcluster.errors import (
     StoreUnavailable,
 )
-from rmqcluster.operate.backup import site
-from rmqcluster.operate.backup.database import TaskDatabase
 from rmqcluster.operate.queue_listing import list_queues
 from rmqcluster.operate.targets.local import LocalTarget
 

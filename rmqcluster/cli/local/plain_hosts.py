@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from rmqcluster.access.broker_choice import members_cookie
 from rmqcluster.base.commands import Command
 from rmqcluster.base.config import backup_service, host_settings
 from rmqcluster.base.config.container_setup import ContainerSetup
@@ -26,14 +27,13 @@ from rmqcluster.cli.parts import POSTGRES, RABBITMQ, REDIS, is_tool_call
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.cluster.control import members
-from rmqcluster.deploy.backups.destination import Destination, configured_destination
+from rmqcluster.destinations.destination import Destination, configured_destination
+from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import (
     OperationRefused,
     RmqclusterError,
     WrongArgument,
 )
-from rmqcluster.operate.backup.points.storage import ReadableStorage
-from rmqcluster.operate.broker_choice import members_cookie
 from rmqcluster.operate.targets.local import HostsTarget
 
 _STOP = "type on each host:  systemctl stop rmqcluster"
@@ -99,7 +99,7 @@ class PlainHosts(LocalDeployment[HostsTarget]):
 
     def point_storages(self) -> list[ReadableStorage]:
         """Return only this host's local points, since no other host can be reached."""
-        from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
+        from rmqcluster.destinations.directory_storage import DirectoryStorage
 
         volume = Path(str(backup_service.VOLUME.default))
         return [DirectoryStorage(volume)] if self.key_directory() and volume.exists() else []

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import click
 
+from rmqcluster.access.broker_choice import own_first
 from rmqcluster.base.commands import ADOPT
 from rmqcluster.base.text import is_node_name
 from rmqcluster.broker.admin.adoption_plan import CONSENT, CONVERSION, PlanItem
@@ -23,7 +24,6 @@ from rmqcluster.cluster.core.model import DiskKind
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.status.format import in_full
 from rmqcluster.operate.adoption import plan_adoption
-from rmqcluster.operate.broker_choice import own_first
 
 
 @click.command()

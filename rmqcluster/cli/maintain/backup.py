@@ -12,18 +12,19 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.backups import taking
+from rmqcluster.backups.message_saving import MessageOptions
+from rmqcluster.backups.model.message_choice import QueueChoice
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring import point_reports, reports
+from rmqcluster.backups.restoring.restore_plan import DEFINITIONS
+from rmqcluster.backups.taking import BackupOptions
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.backup_site import FROM, KEY, QUEUES, VHOST, keys_of, points_of, site_of
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, is_terminal, waiting_for, warn
 from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.errors import BrokerUnavailable, Busy, ExitCode, RmqclusterError
-from rmqcluster.operate.backup import point_reports, reports, taking
-from rmqcluster.operate.backup.message_choice import QueueChoice
-from rmqcluster.operate.backup.message_saving import MessageOptions
-from rmqcluster.operate.backup.restore_plan import DEFINITIONS
-from rmqcluster.operate.backup.site import BackupSite
-from rmqcluster.operate.backup.taking import BackupOptions
 
 LIST = "list"
 

@@ -9,6 +9,13 @@ from functools import partial
 
 import click
 
+from rmqcluster.access.broker_choice import members_cookie
+from rmqcluster.access.session import Session
+from rmqcluster.backups.deciding.turn import InstanceTurn
+from rmqcluster.backups.service.access import BrokerAccess
+from rmqcluster.backups.service.loop import BackupService
+from rmqcluster.backups.service.maker import PointMaker
+from rmqcluster.backups.service.settings import read_settings
 from rmqcluster.base.config import table
 from rmqcluster.base.config.host_settings import handed_over
 from rmqcluster.base.config.sources import Reader
@@ -20,13 +27,6 @@ from rmqcluster.cli.service_log import start_log
 from rmqcluster.deploy.demo import state, tasks
 from rmqcluster.deploy.demo.layout import default_directory
 from rmqcluster.errors import ExitCode
-from rmqcluster.operate.backup.service.access import BrokerAccess
-from rmqcluster.operate.backup.service.loop import BackupService
-from rmqcluster.operate.backup.service.maker import PointMaker
-from rmqcluster.operate.backup.service.settings import read_settings
-from rmqcluster.operate.backup.service.turn import InstanceTurn
-from rmqcluster.operate.broker_choice import members_cookie
-from rmqcluster.operate.session import Session
 
 
 class _Stopped(BaseException):

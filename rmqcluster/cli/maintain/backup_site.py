@@ -8,21 +8,21 @@ from typing import Any
 
 import click
 
+from rmqcluster.access.operator_side import Operator
+from rmqcluster.backups.reading.brokers import BackupRequest
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring.message_requests import BackupMessagesRequest
+from rmqcluster.backups.storing.points import point_list
+from rmqcluster.backups.storing.points.point_list import PointList
 from rmqcluster.base.commands import UP
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.terminal import waiting_for, warn
 from rmqcluster.deploy.backups.cluster_files import ENV
-from rmqcluster.deploy.backups.destination import Destination, parse_destination
 from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKeys, read_keys
+from rmqcluster.destinations.destination import Destination, parse_destination
+from rmqcluster.destinations.opening import open_storage
 from rmqcluster.errors import OperationRefused
-from rmqcluster.operate.backup import point_list
-from rmqcluster.operate.backup.brokers import BackupRequest
-from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
-from rmqcluster.operate.backup.point_list import PointList
-from rmqcluster.operate.backup.points.opening import open_storage
-from rmqcluster.operate.backup.site import BackupSite
-from rmqcluster.operate.messages.requests import Operator
 
 QUEUES = click.option(
     "--queue", "queues", multiple=True, metavar="NAME", help="Only the messages of this queue. May be repeated."

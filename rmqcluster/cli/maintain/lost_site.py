@@ -8,6 +8,11 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring import new_site
+from rmqcluster.backups.restoring.sources import RestoreSource
+from rmqcluster.backups.storing import next_passwords
+from rmqcluster.backups.storing.points.point_list import PointList
 from rmqcluster.base.commands import STATUS, UP, Command, DemoCommand
 from rmqcluster.base.config import files, table
 from rmqcluster.base.config.sources import Reader
@@ -24,9 +29,8 @@ from rmqcluster.cli.session import deployment_of
 from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER
-from rmqcluster.deploy.backups import new_site, next_passwords, sealing
+from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.cluster_files import ENV, ClusterFiles
-from rmqcluster.deploy.backups.destination import DirectoryDestination, SftpDestination
 from rmqcluster.deploy.backups.keys import BackupKeys, ensure_keys
 from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
 from rmqcluster.deploy.hosts.new_site import over_ssh
@@ -34,10 +38,8 @@ from rmqcluster.deploy.swarm.deploy import acts, up
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.images import names as image_names
 from rmqcluster.deploy.swarm.project import gitignore, wanted
+from rmqcluster.destinations.destination import DirectoryDestination, SftpDestination
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, WrongArgument
-from rmqcluster.operate.backup.point_list import PointList
-from rmqcluster.operate.backup.site import BackupSite
-from rmqcluster.operate.backup.sources import RestoreSource
 from rmqcluster.operate.targets.choice import COMPOSE, DEFAULT_STACK
 
 POLL_SECONDS = 10.0

@@ -1,11 +1,11 @@
 """The step before a rollout that keeps restore points in line with new passwords, on Swarm and over ssh."""
 
+from rmqcluster.backups.reading.brokers import BackupRequest
+from rmqcluster.backups.storing import next_passwords
 from rmqcluster.cli.terminal import say
-from rmqcluster.deploy.backups import next_passwords
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.rollout.model import RolloutPlan, StepKind
 from rmqcluster.errors import RmqclusterError
-from rmqcluster.operate.backup.brokers import BackupRequest
 from rmqcluster.operate.targets.base import ClusterTarget
 
 _MAY_CHANGE_PASSWORDS = (StepKind.RESTART, StepKind.FULL_STOP, StepKind.DEFINE)

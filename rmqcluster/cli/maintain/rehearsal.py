@@ -4,12 +4,12 @@ from dataclasses import asdict
 
 import click
 
+from rmqcluster.backups.model.message_choice import QueueChoice
+from rmqcluster.backups.restoring import rehearsing
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.wanted_backup import WantedBackup
 from rmqcluster.cli.terminal import echo_json, waiting_for, warn
 from rmqcluster.errors import ExitCode
-from rmqcluster.operate.backup import rehearsing
-from rmqcluster.operate.backup.message_choice import QueueChoice
 
 
 def run_rehearsal(deployment: AnyDeployment, wanted: WantedBackup, choice: QueueChoice, *, as_json: bool) -> int:

@@ -6,6 +6,24 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.backups import taking
+from rmqcluster.backups.deciding.choosing import REFUSED
+from rmqcluster.backups.model import contents
+from rmqcluster.backups.model.backup import Backup
+from rmqcluster.backups.model.contents import BACKUP_PARAMETER, RESTORE_PARAMETER, QueueName
+from rmqcluster.backups.model.message_choice import QueueChoice
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring import message_reports, reports, restore_mark, restoring, sources
+from rmqcluster.backups.restoring.message_restoring import RestoreOptions
+from rmqcluster.backups.restoring.restore_plan import (
+    DEFINITIONS,
+    MESSAGES,
+    TASKS,
+    RestorePlan,
+    check_unoccupied,
+    plan_restore,
+)
+from rmqcluster.backups.restoring.sources import RestoreSource
 from rmqcluster.base.commands import Command
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain import restore_progress
@@ -16,22 +34,6 @@ from rmqcluster.cli.runner import Question, RunOptions, confirm, recorded
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import echo_json, ended_in_order, waiting_for, warn
 from rmqcluster.errors import ExitCode, OperationRefused, RmqclusterError
-from rmqcluster.operate.backup import message_reports, reports, restore_mark, restoring, sources, taking
-from rmqcluster.operate.backup.backup import Backup
-from rmqcluster.operate.backup.choosing import REFUSED
-from rmqcluster.operate.backup.contents import BACKUP_PARAMETER, QueueName
-from rmqcluster.operate.backup.message_choice import QueueChoice
-from rmqcluster.operate.backup.message_restoring import RestoreOptions
-from rmqcluster.operate.backup.restore_plan import (
-    DEFINITIONS,
-    MESSAGES,
-    TASKS,
-    RestorePlan,
-    check_unoccupied,
-    plan_restore,
-)
-from rmqcluster.operate.backup.site import BackupSite
-from rmqcluster.operate.backup.sources import RestoreSource
 
 OTHER_SECRETS = (
     "note: this cluster keeps its own passwords and CA, which applications will need. To get back those of a lost "
@@ -147,11 +149,11 @@ def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:
     """Remove the marks of an unfinished restore, if there is one."""
     site = site_of(deployment)
     running = site.contents()
-    is_unfinished = restore_mark.is_unfinished(running)
+    is_unfinished = contents.is_unfinished(running)
     text = "a restore is unfinished, so no restore point is made" if is_unfinished else "no restore is unfinished"
     if is_unfinished and not run.only_plan:
         confirm(Question("The cluster will be backed up as it is, half restored. Continue?"), run)
-        source_id = running.parameter(restore_mark.RESTORE_PARAMETER).get("of")
+        source_id = running.parameter(RESTORE_PARAMETER).get("of")
         taking.record(site, {**site.contents().parameter(BACKUP_PARAMETER), "abandoned": source_id})
         restore_mark.clear(site)
         restore_progress.end_for(deployment)

@@ -3,12 +3,12 @@
 from datetime import datetime
 from pathlib import Path
 
+from rmqcluster.access.session import Session
 from rmqcluster.base import atomic
 from rmqcluster.base.config import files
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.deploy.backups.cluster_files import ENV
-from rmqcluster.operate.session import Session
 
 MARK = Path(".restore-unfinished")
 

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import click
 
+from rmqcluster.backups.model.message_choice import QueueChoice
+from rmqcluster.backups.restoring import point_choice, sources
+from rmqcluster.backups.restoring.point_choice import WantedTime
+from rmqcluster.backups.restoring.sources import RestoreSource
+from rmqcluster.backups.storing.points.point_list import PointList
 from rmqcluster.base.commands import shell_word
 from rmqcluster.base.moments import parse_moment
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.backup_site import keys_of, points_of, site_of
 from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
-from rmqcluster.operate.backup import point_choice, sources
-from rmqcluster.operate.backup.message_choice import QueueChoice
-from rmqcluster.operate.backup.point_choice import WantedTime
-from rmqcluster.operate.backup.point_list import PointList
-from rmqcluster.operate.backup.sources import RestoreSource
 
 _WITH_SECONDS = re.compile(r"\d:\d\d:\d\d")
 

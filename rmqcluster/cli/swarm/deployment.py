@@ -9,6 +9,8 @@ from typing import Any
 
 import click
 
+from rmqcluster.backups.reading import site
+from rmqcluster.backups.reading.database import TaskDatabase
 from rmqcluster.base.commands import BUILD_UP, UP, Command
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say
@@ -24,7 +26,6 @@ from rmqcluster.cli.swarm import addresses, changes, directory, logs, opening, p
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.backups import sealing
-from rmqcluster.deploy.backups.destination import Destination
 from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.backups.service_setup import destination_of
 from rmqcluster.deploy.rollout.questions import Observer
@@ -35,10 +36,9 @@ from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import MEMBERS
 from rmqcluster.deploy.swarm.project import gitignore, wanted
 from rmqcluster.deploy.swarm.project.directory import build as build_images
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.operate.backup import site
-from rmqcluster.operate.backup.database import TaskDatabase
-from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.stack import StackTarget
 
 

@@ -2,6 +2,8 @@
 
 import secrets
 
+from rmqcluster.backups import destination_check
+from rmqcluster.backups.reading.brokers import BackupRequest
 from rmqcluster.base.commands import UP
 from rmqcluster.base.config import backup_service, table
 from rmqcluster.base.text import printable
@@ -18,14 +20,23 @@ from rmqcluster.deploy.swarm.engine.containers import HostContainer
 from rmqcluster.deploy.swarm.facts import BACKUP, BACKUP_ROLE, MEMBERS
 from rmqcluster.deploy.swarm.project import preflight
 from rmqcluster.deploy.swarm.project.tls_stages import having_role
+from rmqcluster.destinations import piped
+from rmqcluster.destinations.piped import AbsentStorage, PipedStorage
+from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import ExitCode, RmqclusterError
-from rmqcluster.operate.backup.brokers import BackupRequest
-from rmqcluster.operate.backup.points import destination_check, piped
-from rmqcluster.operate.backup.points.piped import AbsentStorage, PipedStorage
-from rmqcluster.operate.backup.points.storage import ReadableStorage
 from rmqcluster.operate.targets.stack import StackTarget
 
 _DIRECTORY = str(backup_service.VOLUME.default)
+# Rolling update from 0.19.0: its image has these programs in another package. Afterwards, `python3 -m MODULE` will do.
+_RUN = (
+    "import importlib.util, runpy; "
+    "runpy.run_module({0!r} if importlib.util.find_spec('rmqcluster.backups') else {1!r}, run_name='__main__')"
+)
+
+
+def program(module: str) -> list[str]:
+    """Return the command that runs one of our modules in the image with which the backup service is deployed."""
+    return ["python3", "-c", _RUN.format(module, f"rmqcluster.operate.backup.points.{module.rpartition('.')[2]}")]
 
 
 def volumes(inside: Inside) -> list[ReadableStorage]:
@@ -44,7 +55,7 @@ def volumes(inside: Inside) -> list[ReadableStorage]:
     container = template["ContainerSpec"]
     reader = {
         "Image": container["Image"],
-        "Command": ["python3", "-m", piped.MODULE, "listen", _DIRECTORY],
+        "Command": [*program(piped.MODULE), "listen", _DIRECTORY],
         "Env": [f"{piped.TOKEN_VARIABLE}={secrets.token_hex(16)}"],
         "Mounts": [{**mount, "ReadOnly": True} for mount in container["Mounts"] if mount["Target"] == _DIRECTORY],
     }
@@ -62,7 +73,7 @@ def _storage(inside: Inside, host: str, reader: HostContainer | None, own: HostC
         return AbsentStorage(name, "this host does not start the backup service's image. Type this on another manager")
     if reader is None:
         return AbsentStorage(name, "that host is down, takes no tasks or lacks the backup service's image")
-    argv = [inside.engine.program(), "exec", "-i", own.id, "python3", "-m", piped.MODULE, "relay", reader.address]
+    argv = [inside.engine.program(), "exec", "-i", own.id, *program(piped.MODULE), "relay", reader.address]
     return PipedStorage(name, argv, inside.engine.program_environment())
 
 
@@ -98,7 +109,7 @@ class BackupSteps:
     def finish(self) -> int:
         """Try a new destination from the service's container, or note that the service is gone. Return an exit code."""
         if self._has_new_destination:
-            trial = self._inside.run(BACKUP, ["python3", "-m", destination_check.MODULE])
+            trial = self._inside.run(BACKUP, program(destination_check.MODULE))
             if trial.code != 0:
                 reason = printable(trial.err.strip().rpartition("\n")[2], 600)
                 say(f"warning: the backup service makes no points until it reaches BACKUP_TO: {reason}", err=True)

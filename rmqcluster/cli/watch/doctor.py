@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.access.broker_choice import ask_a_broker
 from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.base.commands import STATUS, Advice, Here, from_member
 from rmqcluster.base.config import env_file, files
@@ -26,7 +27,6 @@ from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, ExitCode, StoreUnavailable
 from rmqcluster.operate import doctor_checks
-from rmqcluster.operate.broker_choice import ask_a_broker
 from rmqcluster.operate.doctor_brokers import USER_LIMITS, connection_limits, federation_links, logins, management_api
 from rmqcluster.operate.doctor_checks import Finding, Level
 from rmqcluster.operate.doctor_policies import dead_letter_strategies, queue_policies

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from rmqcluster.access.broker_choice import ask_a_broker
 from rmqcluster.base.commands import STATUS
 from rmqcluster.cli import terminal
 from rmqcluster.cli.durations import Seconds
@@ -24,7 +25,6 @@ from rmqcluster.cluster.status.tasks import database_word
 from rmqcluster.cluster.status.text import health_text, member_table, member_word, redis_word, status_text
 from rmqcluster.cluster.status.warnings import needs_attention, total, warnings_text
 from rmqcluster.errors import BrokerUnavailable, ExitCode
-from rmqcluster.operate.broker_choice import ask_a_broker
 from rmqcluster.operate.waiting import MEMBERS_SECONDS, limit_in_words, wait_for_members
 
 if TYPE_CHECKING:

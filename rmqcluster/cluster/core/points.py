@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum, auto
 
 POINTS_PARAMETER = "rmqcluster_points"
-PASSWORDS_PARAMETER = "rmqcluster_next_passwords"  # see `deploy/backups/next_passwords.py`
+PASSWORDS_PARAMETER = "rmqcluster_next_passwords"  # see `backups/storing/next_passwords.py`
 # Whoever removes the service imports these definitions afterwards. Otherwise `status` would report it as dead.
 SERVICE_REMOVED = {"global_parameters": [{"name": POINTS_PARAMETER, "value": ""}]}
 RENEW_SECONDS = 20.0  # how often the working instance of the service writes the record, even without news

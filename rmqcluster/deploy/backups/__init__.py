@@ -1,1 +1,1 @@
-"""What every platform needs for the backup service: its destination, its keys and the sealed directory."""
+"""What every platform needs for the backup service: its keys and the sealed directory."""

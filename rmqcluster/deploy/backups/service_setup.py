@@ -10,8 +10,8 @@ from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
-from rmqcluster.deploy.backups.destination import Destination, SftpDestination, configured_destination
 from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, BackupKeys, ensure_keys, find_keys
+from rmqcluster.destinations.destination import Destination, SftpDestination, configured_destination
 from rmqcluster.errors import Busy, ConfigurationError
 
 

@@ -23,12 +23,12 @@ from rmqcluster.broker.node.remote import Remote
 from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.cluster_files import ENV, gather
-from rmqcluster.deploy.backups.destination import Destination
 from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, ensure_keys, find_keys
 from rmqcluster.deploy.backups.service_setup import destination_of, is_wanted
 from rmqcluster.deploy.demo import layout, proc, services, setups, state, tasks
 from rmqcluster.deploy.demo.state import MARKER, DemoState, ServiceState
 from rmqcluster.deploy.rollout.model import Companion
+from rmqcluster.destinations.destination import Destination
 from rmqcluster.errors import ConfigurationError
 
 NAME = "backup"

@@ -20,7 +20,7 @@ from rmqcluster.errors import ConfigurationError, NotRunning
 
 PROGRAM_SECONDS = 300.0
 LOG_LINES = 10
-_DESTINATION_CHECK = "rmqcluster.operate.backup.points.destination_check"
+_DESTINATION_CHECK = "rmqcluster.backups.destination_check"
 _IMPORT = "import sys; sys.path.insert(0, sys.argv[1]); [__import__(name) for name in sys.argv[2:]]"
 
 

@@ -16,13 +16,13 @@ from rmqcluster.base.config.host_settings import CREDENTIAL
 from rmqcluster.base.config.settings import Setting
 from rmqcluster.base.config.variables import HARMLESS
 from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
-from rmqcluster.deploy.backups.destination import Destination, DirectoryDestination, S3Destination, SftpDestination
 from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
 from rmqcluster.deploy.hosts.libraries import Libraries
 from rmqcluster.deploy.hosts.release import PackedRelease
 from rmqcluster.deploy.hosts.systemd import quoted_path
+from rmqcluster.destinations.destination import Destination, DirectoryDestination, S3Destination, SftpDestination
 
 _CREDENTIALS = PurePosixPath("/run/credentials", layout.BACKUP_UNIT)
 _HEADING = b"# Written by `rmqcluster up`, which replaces any edit. Edit the .env in the cluster's directory instead.\n"

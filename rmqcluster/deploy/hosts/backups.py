@@ -16,7 +16,6 @@ from rmqcluster.base.text import Say
 from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
 from rmqcluster.deploy.backups import cluster_files, service_setup
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
-from rmqcluster.deploy.backups.destination import S3Destination, SftpDestination
 from rmqcluster.deploy.backups.keys import BackupKeys, parse_keys
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.hosts import certificates, layout
@@ -29,6 +28,7 @@ from rmqcluster.deploy.hosts.wanted import WantedHosts
 from rmqcluster.deploy.pki import client_trust, provided
 from rmqcluster.deploy.rollout.files import setting_differences
 from rmqcluster.deploy.rollout.model import RolloutPlan, Step, StepKind
+from rmqcluster.destinations.destination import S3Destination, SftpDestination
 from rmqcluster.errors import CommandFailed, ConfigurationError, NotRunning, PlatformUnavailable
 
 NAME = "backup service"  # in a plan; no host can have this name

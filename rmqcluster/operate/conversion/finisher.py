@@ -10,11 +10,11 @@ The class `Journal` is the supervisor's log, not the journal of the conversion.
 import os
 import sys
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.process import prctl
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.errors import Busy, ExitCode, RmqclusterError
 from rmqcluster.operate.conversion import running
-from rmqcluster.operate.session import Session
 from rmqcluster.supervisor.agent.journal import Journal
 
 

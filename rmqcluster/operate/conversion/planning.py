@@ -7,6 +7,8 @@ finds about disconnecting the clients.
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from rmqcluster.access.broker_choice import evaluator, first_evaluation, members_cookie, preferring
+from rmqcluster.access.session import Session
 from rmqcluster.base.suggestions import did_you_mean
 from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions.conversion import QUORUM, TYPE, ConversionPlan, Row, WantedQueue
@@ -15,12 +17,10 @@ from rmqcluster.broker.definitions.reading import load
 from rmqcluster.broker.erlang import json_answer
 from rmqcluster.cluster.control import members
 from rmqcluster.errors import ConfigurationError, WrongArgument
-from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
 from rmqcluster.operate.conversion import facts as conversion_facts
 from rmqcluster.operate.conversion import survey
 from rmqcluster.operate.conversion.facts import ConversionFacts, MemberFacts
 from rmqcluster.operate.conversion.planner import decide, with_file_edits
-from rmqcluster.operate.session import Session
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
+from rmqcluster.access.broker_choice import rows_as_administrator
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import CONVERT, STATUS
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import listed
@@ -22,14 +24,12 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.deploy.rollout.background import repeating
 from rmqcluster.errors import BrokerUnavailable, Busy, CommandFailed, RmqclusterError
-from rmqcluster.operate.broker_choice import rows_as_administrator
 from rmqcluster.operate.command_record import CommandRecord, is_taken_over
 from rmqcluster.operate.conversion.converting import VhostConversion
 from rmqcluster.operate.conversion.planner import unknown_series
 from rmqcluster.operate.conversion.rounds import rounds
 from rmqcluster.operate.conversion.survey import steps_on
 from rmqcluster.operate.operation_progress import operator
-from rmqcluster.operate.session import Session
 
 FINISHER_SECONDS = 900.0  # how long a command waits for a takeover to end
 TAKEOVERS = 3  # If this many takeovers were cut short, the next would be too.

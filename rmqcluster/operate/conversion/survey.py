@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
+from rmqcluster.access.broker_choice import evaluator, preferring
+from rmqcluster.access.session import Session
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import STATUS
 from rmqcluster.base.config.keyring import keyring
@@ -20,8 +22,6 @@ from rmqcluster.broker.node.conversion_steps import ConversionSteps, VhostSurvey
 from rmqcluster.cluster.control import members
 from rmqcluster.cluster.core.model import StoreView
 from rmqcluster.errors import CommandFailed
-from rmqcluster.operate.broker_choice import evaluator, preferring
-from rmqcluster.operate.session import Session
 
 ASK_SECONDS = 10.0  # how long a survey that fails is retried
 RECONNECT_SECONDS = 3.0  # the time allowed for a client to reconnect

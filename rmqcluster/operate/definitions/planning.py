@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.access.broker_choice import evaluator, first_evaluation, members_cookie, preferring
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import STATUS, from_member
 from rmqcluster.base.config import files
 from rmqcluster.base.config.applications import with_applications
@@ -36,11 +38,9 @@ from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.errors import Busy, ConfigurationError, OperationRefused
-from rmqcluster.operate.broker_choice import evaluator, first_evaluation, members_cookie, preferring
 from rmqcluster.operate.conversion import survey
 from rmqcluster.operate.conversion.planner import decide
 from rmqcluster.operate.conversion.planning import read_facts
-from rmqcluster.operate.session import Session
 
 FILE_NAME = "definitions.json"  # what errors call definitions that arrive without a file name
 _POLICY_SECTIONS = ("policies", "parameters")

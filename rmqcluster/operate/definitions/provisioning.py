@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import asdict, dataclass, field, replace
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.config import parse
 from rmqcluster.base.config.applications import received
 from rmqcluster.base.process.programs import Completed
@@ -25,7 +26,6 @@ from rmqcluster.operate.conversion.running import carry_out
 from rmqcluster.operate.definitions import planning
 from rmqcluster.operate.definitions.planning import Examined, agreed_keys, conversion, on_a_broker
 from rmqcluster.operate.operation_progress import OperationOutcome, ask, escaping
-from rmqcluster.operate.session import Session
 
 
 @dataclass(frozen=True, slots=True)

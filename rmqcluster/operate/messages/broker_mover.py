@@ -6,13 +6,13 @@ few seconds each.
 
 from collections.abc import Callable
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
 from rmqcluster.base.text import printable
 from rmqcluster.broker.node import mover
 from rmqcluster.broker.node.mover import MoveSlice
 from rmqcluster.cluster.core.versions import BROKER_MOVES
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.link import TransferFailed
 from rmqcluster.operate.transfer.mover import MovedMessages, Progress, counted
 

@@ -14,12 +14,13 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, Any
 
+from rmqcluster.access.operator_side import Operator
 from rmqcluster.base.atomic import sync_directory
+from rmqcluster.base.process.streams import CHUNK_BYTES
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
 from rmqcluster.errors import CommandFailed, OperationRefused
-from rmqcluster.operate.backup.streams import CHUNK_BYTES
-from rmqcluster.operate.messages.requests import MessageRequest, Operator
+from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.transfer.export_format import read_export
 from rmqcluster.operate.transfer.mover import Progress
 

@@ -11,13 +11,25 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import Any, Protocol
+from typing import Any
 
+from rmqcluster.access.broker_choice import administrator
+from rmqcluster.access.operator_side import Operator
+from rmqcluster.access.session import Session
 from rmqcluster.base.broker_statistics import read_despite_statistics
 from rmqcluster.base.commands import Command, ToolCommand, shell_word
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import printable
+from rmqcluster.broker.definitions.traits import (
+    DropLimits,
+    QueueTraits,
+    Row,
+    arrival_hazards,
+    drop_limits,
+    holding_hazards,
+    queue_traits,
+)
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.cluster.core.queues.delivery_limit import DELIVERY_LIMIT
 from rmqcluster.cluster.core.queues.held import held_back
@@ -29,28 +41,17 @@ from rmqcluster.errors import (
     RmqclusterError,
     WrongArgument,
 )
-from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.doctor_queues import UNREACHED_LIMIT, named
 from rmqcluster.operate.messages import broker_mover, stream_times
 from rmqcluster.operate.messages.notes import Notes
 from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.messages.stream_times import Period
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer import export_format
 from rmqcluster.operate.transfer.content import RawMessage, split_properties
 from rmqcluster.operate.transfer.link import TransferFailed
 from rmqcluster.operate.transfer.mover import MovedMessages, Mover
 from rmqcluster.operate.transfer.reading import BATCH, GLANCE
 from rmqcluster.operate.transfer.room import RoomWatch
-from rmqcluster.operate.transfer.traits import (
-    DropLimits,
-    QueueTraits,
-    Row,
-    arrival_hazards,
-    drop_limits,
-    holding_hazards,
-    queue_traits,
-)
 from rmqcluster.operate.vhost_access import vhost_access
 
 POLL_SECONDS = 0.5
@@ -76,22 +77,6 @@ class MessageRequest:
     return_exchange: bool = False  # move through a return exchange, even if the original's name could be kept
     since: int | None = None  # the Unix time from which on a stream's entries are exported
     until: int | None = None  # the Unix time before which they are exported
-
-
-class Operator(Protocol):
-    """The operator's terminal and file, which may be on another host."""
-
-    def write(self, data: bytes) -> None:
-        """Append to the file."""
-
-    def read(self) -> bytes:
-        """Return the next part of the file, or no bytes at its end."""
-
-    def progress(self, messages: int) -> None:
-        """Report the number of messages so far. If they are being removed, return only once the file is synced."""
-
-    def note(self, text: str) -> None:
-        """Tell the operator what is about to change."""
 
 
 class _Queues:

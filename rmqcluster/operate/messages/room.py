@@ -6,14 +6,14 @@ The figures come from the management API. Where its statistics hang, lag or are 
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
 from rmqcluster.base.broker_statistics import read_despite_statistics, without_statistics
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import printable
 from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.http import STATISTICS_SECONDS, ManagementClient, api_path
 from rmqcluster.errors import CommandFailed, ConfigurationError
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.room import MemberRoom
 
 POLL_SECONDS = 0.5

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.erlang.modules import Modules
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.content import RawMessage
 from rmqcluster.operate.transfer.reading import ALL_OFFSETS, stream_offset
 

@@ -17,6 +17,8 @@ from collections import Counter
 from contextlib import closing, suppress
 from dataclasses import replace
 
+from rmqcluster.access.broker_choice import administrator
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import MIGRATE
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import Signer
@@ -24,12 +26,10 @@ from rmqcluster.base.process import prctl
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
-from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.messages.notes import check_bindings
 from rmqcluster.operate.messages.room import MemberRooms
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.journal import ForwarderReport, JournalTrust, Migration
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.forwarding import CONNECTION_NAME, Forwarder
 from rmqcluster.operate.transfer.holding import HeldMessages
 from rmqcluster.operate.transfer.room import RoomWatch

@@ -8,13 +8,13 @@ this module's name, until it has once exited with 0.
 import sys
 from dataclasses import replace
 
+from rmqcluster.access.broker_choice import administrator
+from rmqcluster.access.session import Session
 from rmqcluster.base.config.signatures import Signer
 from rmqcluster.errors import RmqclusterError
-from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.migration import journal
 from rmqcluster.operate.migration.forwarder import read_secrets
 from rmqcluster.operate.migration.journal import JournalTrust
-from rmqcluster.operate.session import Session
 
 
 def inherit(session: Session, signer: Signer) -> None:

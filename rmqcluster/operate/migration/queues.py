@@ -19,6 +19,7 @@ from rmqcluster.broker.definitions.conversion import CLASSIC, QUORUM, TYPE, Conc
 from rmqcluster.broker.definitions.policy_resolver import merged
 from rmqcluster.broker.definitions.rows import in_words
 from rmqcluster.broker.definitions.support import Target
+from rmqcluster.broker.definitions.traits import DEFAULT_DELIVERY_LIMIT, drop_limits
 from rmqcluster.cluster.core.queues import on_purpose
 from rmqcluster.cluster.core.queues.helpers import PREFIX
 from rmqcluster.cluster.core.versions import is_older
@@ -30,7 +31,6 @@ from rmqcluster.operate.migration.policies import SourcePolicies
 from rmqcluster.operate.migration.source import SourceFacts
 from rmqcluster.operate.migration.topology import Topology
 from rmqcluster.operate.transfer.forwarding import LOCK_QUEUE, ForwardedQueue
-from rmqcluster.operate.transfer.traits import DEFAULT_DELIVERY_LIMIT, drop_limits
 
 STREAM = "stream"
 OPERATOR_POLICY = "operator_policy"

@@ -6,11 +6,11 @@ and answers are JSON. Each request may be killed at any point, and repeated.
 
 from typing import Any
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.text import Say
 from rmqcluster.operate.migration.ending import abort, finish
 from rmqcluster.operate.migration.run import MigrationRequest, MigrationRun
 from rmqcluster.operate.migration.starting import name_source, plan, show, start
-from rmqcluster.operate.session import Session
 
 _VERBS = {"source": name_source, "plan": plan, "start": start, "show": show, "finish": finish, "abort": abort}
 

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from typing import Any
 
+from rmqcluster.access.broker_choice import administrator
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import MIGRATE
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.config.signatures import Signer, signer
@@ -22,7 +24,6 @@ from rmqcluster.cluster.control.request import refuse
 from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.helpers import MIGRATION
 from rmqcluster.errors import BrokerUnavailable, OperationRefused, WrongArgument
-from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.command_record import CommandRecord
 from rmqcluster.operate.conversion.planning import read_facts
 from rmqcluster.operate.migration import addresses, journal, planner
@@ -33,7 +34,6 @@ from rmqcluster.operate.migration.progress import MigrationProgress, progress
 from rmqcluster.operate.migration.queues import TargetFacts
 from rmqcluster.operate.migration.source import REPLY_SECONDS, QueueName, SourceBroker
 from rmqcluster.operate.operation_progress import operator
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.forwarding import CONNECTION_NAME, Backlog, Counts
 from rmqcluster.operate.transfer.link import RawLink, TransferFailed
 

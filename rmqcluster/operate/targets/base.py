@@ -8,7 +8,7 @@ from rmqcluster.base.hosting import Hosting
 from rmqcluster.deploy.releases import Releases
 
 if TYPE_CHECKING:
-    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.access.operator_side import Operator
     from rmqcluster.operate.targets.requests import Answer, Request
 
 

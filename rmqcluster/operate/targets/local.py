@@ -4,6 +4,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import DEMO
 from rmqcluster.base.config.container_setup import ContainerSetup, container_setup
 from rmqcluster.base.hosting import Hosting
@@ -12,12 +13,11 @@ from rmqcluster.deploy.demo import state
 from rmqcluster.deploy.demo.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, default_directory
 from rmqcluster.deploy.releases import UNRECORDED, Releases
 from rmqcluster.errors import OperationRefused
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import plain_file
 
 if TYPE_CHECKING:
-    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.access.operator_side import Operator
     from rmqcluster.operate.targets.requests import Answer, Request
 
 

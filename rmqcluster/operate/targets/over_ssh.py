@@ -18,10 +18,10 @@ from rmqcluster.operate.operator_name import OPERATOR_VARIABLE, operator_name
 from rmqcluster.operate.targets.base import ClusterTarget
 
 if TYPE_CHECKING:  # every command imports this module, so the rest is imported only where it is needed
+    from rmqcluster.access.operator_side import Operator
     from rmqcluster.deploy.hosts.fleet import HostFleet
     from rmqcluster.deploy.hosts.project import HostsProject
     from rmqcluster.deploy.hosts.ssh import SshHost
-    from rmqcluster.operate.messages.requests import Operator
     from rmqcluster.operate.targets.requests import Answer, Request
     from rmqcluster.operate.targets.stack_commands import SentFile
 
@@ -54,8 +54,8 @@ class SshTarget(ClusterTarget):
         return self.enter_context(HostFleet(self.project, lambda name: ssh.SshHost(name, release.running())))
 
     def ask(self, request: "Request", operator: "Operator | None" = None) -> "Answer":
+        from rmqcluster.base.process.streams import Piped
         from rmqcluster.deploy import remote
-        from rmqcluster.operate.backup.streams import Piped
         from rmqcluster.operate.targets import requests
 
         host = self._host

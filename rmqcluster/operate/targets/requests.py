@@ -11,9 +11,18 @@ from dataclasses import dataclass, fields
 from typing import Any
 
 from rmqcluster import __version__
+from rmqcluster.access.broker_choice import administrator
+from rmqcluster.access.operator_side import Operator
+from rmqcluster.access.session import Session
+from rmqcluster.backups.reading import brokers
+from rmqcluster.backups.reading.brokers import BackupRequest
+from rmqcluster.backups.restoring import message_requests
+from rmqcluster.backups.restoring.message_requests import BackupMessagesRequest
+from rmqcluster.backups.restoring.rehearsing import RehearsalRequest
 from rmqcluster.base.commands import BUILD_UP, Here, Shell
 from rmqcluster.base.config.container_setup import is_in_image
 from rmqcluster.base.hosting import Hosting
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.admin import purge
@@ -24,19 +33,12 @@ from rmqcluster.deploy.swarm import draining_tasks
 from rmqcluster.deploy.swarm.draining_tasks import DrainingTasksRequest
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate import command_reports, contents, framing
-from rmqcluster.operate.backup import brokers, message_requests
-from rmqcluster.operate.backup.brokers import BackupRequest
-from rmqcluster.operate.backup.message_requests import BackupMessagesRequest
-from rmqcluster.operate.backup.rehearsing import RehearsalRequest
-from rmqcluster.operate.backup.streams import Piped
-from rmqcluster.operate.broker_choice import administrator
 from rmqcluster.operate.command_reports import CommandReport
 from rmqcluster.operate.messages import requests as messages
 from rmqcluster.operate.messages.files import LocalOperator
-from rmqcluster.operate.messages.requests import MessageRequest, Operator
+from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.migration import requests as migration
 from rmqcluster.operate.migration.run import MigrationRequest
-from rmqcluster.operate.session import Session
 
 NO_OPERATOR = LocalOperator(lambda _: None)  # for a request that has no file and reports no progress
 Answer = dict[str, Any]
@@ -107,9 +109,9 @@ def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answe
 
 
 def _rehearsal(session: Session, request: RehearsalRequest, operator: Operator) -> Answer:
-    from rmqcluster.operate.backup import (
-        rehearsal_request,
-    )  # It loads all of the restore, which no other request needs.
+    from rmqcluster.backups.restoring import (
+        rehearsal_request,  # It loads all of the restore, which no other request needs.
+    )
 
     return rehearsal_request.answer(session, request, operator)
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from rmqcluster.base.commands import UP, Command, shell_word
 from rmqcluster.base.hosting import Hosting
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.deploy import remote
 from rmqcluster.deploy.releases import Releases
 from rmqcluster.deploy.swarm.deploy import ownership
@@ -18,12 +19,11 @@ from rmqcluster.deploy.swarm.images import image_facts
 from rmqcluster.deploy.swarm.project import wanted
 from rmqcluster.deploy.swarm.project.wanted import Project
 from rmqcluster.errors import ConfigurationError, OperationRefused
-from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.targets.base import ClusterTarget
 from rmqcluster.operate.targets.choice import TheStack
 
 if TYPE_CHECKING:
-    from rmqcluster.operate.messages.requests import Operator
+    from rmqcluster.access.operator_side import Operator
     from rmqcluster.operate.targets.requests import Answer, Request
 
 OWNERSHIP_SECONDS = 3.0  # how long a command that needs no Swarm waits for it to tell whose stack this is

@@ -10,12 +10,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.deploy.swarm.deploy import report
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import MEMBERS, EngineUnavailable, Service
 from rmqcluster.errors import OperationRefused
-from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.operator_name import OPERATOR_VARIABLE, operator_name
 
 BROKERS = "rabbitmq"  # the name of the part that consists of all members

@@ -19,13 +19,13 @@ from dataclasses import dataclass
 
 from pika import spec
 
+from rmqcluster.broker.definitions.traits import DEFAULT_DELIVERY_LIMIT
 from rmqcluster.client.servers import Servers
 from rmqcluster.operate.transfer.holding import HeldMessages, may_take
 from rmqcluster.operate.transfer.link import NoSuchQueue, RawLink, TransferFailed
 from rmqcluster.operate.transfer.mover import MovedMessages, Mover, pump
 from rmqcluster.operate.transfer.reading import BATCH, QueueReader
 from rmqcluster.operate.transfer.room import RoomWatch
-from rmqcluster.operate.transfer.traits import DEFAULT_DELIVERY_LIMIT
 from rmqcluster.operate.transfer.writing import ExchangeCheck, QueueWriter
 
 CONNECTION_NAME = "rmqcluster migration"

@@ -6,11 +6,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.config import host_settings
 from rmqcluster.base.config.host_settings import CREDENTIAL, LOCAL_FILE, handed_over, settings_file
 from rmqcluster.base.config.systemd_syntax import disagreements, systemd_values
 from rmqcluster.errors import ConfigurationError
-from rmqcluster.operate.session import Session
 from tests.support.systemd.syntax_cases import SYSTEMD_READS
 
 

@@ -8,11 +8,12 @@ from datetime import UTC, datetime
 
 import pytest
 
+from rmqcluster.backups.model.contents import Inventory
+from rmqcluster.backups.model.manifest import Manifest
+from rmqcluster.backups.storing.files import archive
+from rmqcluster.backups.storing.files.replacing import replacing
 from rmqcluster.base.config import private_files
 from rmqcluster.base.config.private_files import Private, kind
-from rmqcluster.operate.backup import archive
-from rmqcluster.operate.backup.contents import Inventory
-from rmqcluster.operate.backup.replacing import replacing
 
 
 def openssl(words, given=b""):
@@ -106,7 +107,7 @@ def test_well_known_files(tmp_path, name, content, expected):
 
 @pytest.mark.parametrize("size", [0, 2 * private_files.HEAD_BYTES])
 def test_a_backup_under_any_name(tmp_path, size):
-    manifest = archive.Manifest(datetime.now(UTC), "id", "0.5.0", "4.2.5", None)
+    manifest = Manifest(datetime.now(UTC), "id", "0.5.0", "4.2.5", None)
     with replacing(tmp_path / "monday") as file:
         archive.write(file, manifest, Inventory({}, {}), lambda sink: sink(os.urandom(size)))
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from rmqcluster.broker.definitions.patterns import pattern_matches
-from rmqcluster.operate.transfer.traits import drop_limits
+from rmqcluster.broker.definitions.traits import drop_limits
 
 NESTED = r"^([a-z]+\.?)+$"
 NAME = "notifications.emails.transactional.eu1"  # a backtracking engine needs hours to find that NESTED fails

@@ -6,8 +6,8 @@ import pytest
 
 from rmqcluster.broker.admin.policy_effects import lower_limits
 from rmqcluster.broker.definitions.policy_resolver import merged, policy_rule, possible_policies
+from rmqcluster.broker.definitions.traits import drop_limits
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
-from rmqcluster.operate.transfer.traits import drop_limits
 
 OLD, NEW = "3.13.7", "4.2.5"
 ONLY_ERLANG_READS = r"^\Qq\E"

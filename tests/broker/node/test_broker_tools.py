@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from rmqcluster.access.broker_choice import first_evaluation
 from rmqcluster.base.config.settings import Secret, Settings
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.admin.management import ManagementApi, parse_view
@@ -24,7 +25,6 @@ from rmqcluster.broker.version import Scripts
 from rmqcluster.cluster.core.model import View
 from rmqcluster.cluster.core.records import BrokerFacts
 from rmqcluster.errors import BrokerRefused, BrokerUnavailable, CommandFailed, TooLarge
-from rmqcluster.operate.broker_choice import first_evaluation
 from tests.support.common import PATIENCE_SECONDS
 
 ME = "rabbit@one"

@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.timed_http import login
 from rmqcluster.broker.node import khepri_move
 from rmqcluster.broker.node.remote import Remote
@@ -19,7 +20,6 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.plugin_data import PluginData, PluginTable
 from rmqcluster.errors import CommandFailed
 from rmqcluster.operate import feature_flags, khepri, losses, machine_versions
-from rmqcluster.operate.session import Session
 from tests.cli.cli_bench import NODES
 
 A, B, C = NODES

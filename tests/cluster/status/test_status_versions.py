@@ -5,6 +5,7 @@ from dataclasses import asdict
 
 import pytest
 
+from rmqcluster.backups.reading.connection import require_series
 from rmqcluster.cluster.core.risks import RiskKind
 from rmqcluster.cluster.core.versions import NEWEST, can_run_janitor
 from rmqcluster.cluster.status.model import Verdict
@@ -12,7 +13,6 @@ from rmqcluster.cluster.status.text import status_text
 from rmqcluster.cluster.store import fields
 from rmqcluster.errors import OperationRefused
 from rmqcluster.operate import doctor_checks
-from rmqcluster.operate.backup.connection import require_series
 from tests.support.builders.status_builder import A, B, C, said, status, store
 
 KNOWN = f"{NEWEST[0]}.{NEWEST[1]}.9"

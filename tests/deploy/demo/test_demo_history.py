@@ -6,11 +6,11 @@ import signal
 
 import pytest
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.timed_http import TimedConnection, ask
 from rmqcluster.deploy.demo import layout, node, proc
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.operate import command_reports
-from rmqcluster.operate.session import Session
 from tests.support import night
 from tests.support.clusters.demo_checks import logs_with_bugs
 from tests.support.clusters.typed_demo import typed_demo

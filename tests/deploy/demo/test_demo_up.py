@@ -9,6 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.backups import destination_check
+from rmqcluster.backups.storing.points.writer import PointWriter
 from rmqcluster.base.commands import PLAIN
 from rmqcluster.base.config.load import load
 from rmqcluster.base.process.programs import Completed
@@ -22,10 +24,8 @@ from rmqcluster.deploy.demo import backups, change, node, platform, rabbitmq
 from rmqcluster.deploy.demo.platform import DemoPlatform
 from rmqcluster.deploy.rollout import loop
 from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
+from rmqcluster.destinations.directory_storage import DirectoryStorage
 from rmqcluster.errors import ExitCode
-from rmqcluster.operate.backup.points import destination_check
-from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
-from rmqcluster.operate.backup.points.writer import PointWriter
 from tests.deploy.demo.platform_rig import rig  # noqa: F401 - a fixture
 from tests.support.builders.flags_by_series import FLAGS
 from tests.support.points import add_point

@@ -16,8 +16,8 @@ from rmqcluster.deploy.hosts.facts import UnitState
 from rmqcluster.deploy.rollout import applications, planner
 from rmqcluster.deploy.rollout.model import COOKIE, Observed, StepKind
 from rmqcluster.deploy.rollout.questions import Observer
+from rmqcluster.destinations.storage import StorageFailed
 from rmqcluster.errors import CommandFailed, ExitCode
-from rmqcluster.operate.backup.points.storage import StorageFailed
 from rmqcluster.operate.targets.over_ssh import SshTarget
 from tests.deploy.hosts.mock_hosts import THREE, serving
 from tests.support.redis_server import free_port

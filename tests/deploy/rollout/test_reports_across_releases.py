@@ -8,6 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.backups.model.message_choice import BacklogSurvey
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring.rehearsing import Rehearsed
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.deploy.relocation import transfer
 from rmqcluster.deploy.relocation.copies import DataCopy, Role
@@ -16,9 +19,6 @@ from rmqcluster.deploy.rollout.model import DefinitionsPlan
 from rmqcluster.deploy.rollout.results import document
 from rmqcluster.deploy.rollout.survey import Survey, SurveyedMember
 from rmqcluster.errors import CommandFailed, RmqclusterError
-from rmqcluster.operate.backup.message_choice import BacklogSurvey
-from rmqcluster.operate.backup.rehearsing import Rehearsed
-from rmqcluster.operate.backup.site import BackupSite
 from tests.deploy.rollout.rollout_world import World
 from tests.support import releases
 

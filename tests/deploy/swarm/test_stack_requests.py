@@ -6,14 +6,14 @@ import sys
 
 import pytest
 
+from rmqcluster.backups.reading.brokers import BackupRequest
 from rmqcluster.base.commands import Here, Shell
 from rmqcluster.base.process import programs
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.deploy import remote
 from rmqcluster.deploy.relocation.transfer import MoveAction, MoveRequest
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
 from rmqcluster.operate import framing
-from rmqcluster.operate.backup.brokers import BackupRequest
-from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.targets import requests
 from rmqcluster.operate.targets.requests import NO_OPERATOR, PurgeRequest
 from tests.support.backup_rig import memory_broker

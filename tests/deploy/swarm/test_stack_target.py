@@ -9,13 +9,13 @@ from pathlib import Path
 import click
 import pytest
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.commands import Command
 from rmqcluster.cli import main
 from rmqcluster.cli.jobs import MODULES
 from rmqcluster.cli.main import cli
 from rmqcluster.cli.swarm import changes
 from rmqcluster.deploy.swarm.deploy.inside import Inside
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.targets import stack_commands
 from tests.support.common import PATIENCE_SECONDS
 from tests.support.engine_server import EngineServer, Run

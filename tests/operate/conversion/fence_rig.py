@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 
 import pika
 
+from rmqcluster.access.session import Session
 from rmqcluster.base.config.load import load
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.broker.http import ManagementClient, api_path
@@ -17,7 +18,6 @@ from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.deploy.demo import layout, tcp_ports
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.operate.conversion.survey import steps_on
-from rmqcluster.operate.session import Session
 from tests.support.common import PATIENCE_SECONDS
 
 USER = "shopper"

@@ -9,11 +9,11 @@ from dataclasses import replace
 import pika
 import pytest
 
+from rmqcluster.backups.model.batches import Omission
+from rmqcluster.backups.reading import cut, leader_reports
 from rmqcluster.broker.erlang import as_json, json_answer
 from rmqcluster.broker.http import api_path
 from rmqcluster.cluster.core.versions import Feature
-from rmqcluster.operate.backup import cut, reading
-from rmqcluster.operate.backup.batches import Omission
 from tests.operate.transfer.transfer_rig import QUORUM, numbered
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.cuts import Cuts, change_a_byte
@@ -125,7 +125,7 @@ def test_each_cut_has_just_the_messages_of_a_queue_with_priorities_and_all_kinds
         # The queue applies acknowledgements a little later.
         wait_until(lambda: sorted(cuts.take().numbers("orders")) == sorted(present), PATIENCE_SECONDS, "the same")
         assert cuts.gaps() == {}
-    assert len(cuts["orders"].parts) < 3 * reading.MERGED_PARTS_MIN
+    assert len(cuts["orders"].parts) < 3 * leader_reports.MERGED_PARTS_MIN
 
 
 def test_a_message_that_moves_between_the_listings_of_two_queues_is_saved(place, cuts):
@@ -234,7 +234,7 @@ def test_entries_that_leave_the_log_unread_cost_another_round_or_are_a_gap(place
     cuts.take()
     assert cuts.numbers("kept") == list(range(100))
     if rounds == 1:
-        assert cuts.gaps() == {"a": reading.VANISHED}
+        assert cuts.gaps() == {"a": leader_reports.VANISHED}
         assert 0 not in cuts.numbers("a")
         cuts.take()
     assert (cuts.numbers("a"), cuts.numbers("b"), cuts.gaps()) == ([LONG], [0], {})

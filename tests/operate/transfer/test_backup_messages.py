@@ -9,14 +9,15 @@ from pathlib import Path
 import pika
 import pytest
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
+from rmqcluster.backups.reading import cut, message_progress
+from rmqcluster.backups.reading.message_progress import BatchOperator
+from rmqcluster.backups.storing.files import archive
 from rmqcluster.broker.erlang import as_json, json_answer
 from rmqcluster.broker.http import api_path
 from rmqcluster.broker.node.relay import Relay
 from rmqcluster.errors import CommandFailed
-from rmqcluster.operate.backup import archive, cut, message_progress
-from rmqcluster.operate.backup.message_progress import BatchOperator
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
-from rmqcluster.operate.session import Session
 from rmqcluster.operate.transfer.content import RawMessage
 from rmqcluster.operate.transfer.link import RawLink
 from tests.operate.transfer.transfer_rig import ODD, QUORUM, numbered

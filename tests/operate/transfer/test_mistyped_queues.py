@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.errors import WrongArgument
-from rmqcluster.operate.backup.message_choice import QueueChoice
 from rmqcluster.operate.messages import requests
 
 QUEUES = [{"vhost": "/fog", "name": "dlq"}, {"vhost": "shop", "name": "orders"}]

@@ -9,9 +9,9 @@ from pathlib import Path
 import pika
 import pytest
 
+from rmqcluster.backups.restoring import rehearsal_request
 from rmqcluster.broker.http import api_path
 from rmqcluster.cli.main import run
-from rmqcluster.operate.backup import rehearsal_request
 from tests.operate.transfer.transfer_rig import ODD, QUORUM, numbered
 from tests.support.common import PATIENCE_SECONDS, wait_until
 

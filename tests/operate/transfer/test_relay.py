@@ -5,9 +5,9 @@ from contextlib import closing
 
 import pytest
 
+from rmqcluster.access.broker_choice import members_cookie
+from rmqcluster.access.session import Session
 from rmqcluster.broker.node.relay import Relay
-from rmqcluster.operate.broker_choice import members_cookie
-from rmqcluster.operate.session import Session
 from tests.support.common import PATIENCE_SECONDS
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow]

@@ -8,12 +8,12 @@ from decimal import Decimal
 import pika
 import pytest
 
+from rmqcluster.access.session import Session
 from rmqcluster.broker.definitions import live
 from rmqcluster.broker.http import api_path
 from rmqcluster.broker.node import ctl
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.cli.main import run
-from rmqcluster.operate.session import Session
 from tests.operate.transfer.transfer_rig import numbered
 from tests.support.common import PATIENCE_SECONDS, wait_until
 

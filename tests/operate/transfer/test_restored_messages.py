@@ -8,15 +8,15 @@ from contextlib import closing
 import pika
 import pytest
 
+from rmqcluster.access.broker_choice import evaluator, members_cookie
+from rmqcluster.access.session import Session
+from rmqcluster.backups.reading.message_progress import BatchOperator
+from rmqcluster.backups.storing.files.archive import Archive
 from rmqcluster.broker.erlang import as_json, json_answer
 from rmqcluster.broker.http import api_path
 from rmqcluster.cli.main import run as run_command
 from rmqcluster.deploy.demo import setups
 from rmqcluster.errors import CommandFailed
-from rmqcluster.operate.backup.archive import Archive
-from rmqcluster.operate.backup.message_progress import BatchOperator
-from rmqcluster.operate.broker_choice import evaluator, members_cookie
-from rmqcluster.operate.session import Session
 from tests.operate.transfer.transfer_rig import QUORUM, Place, numbered
 from tests.support.clusters.cluster import HOST, Cluster
 from tests.support.common import PATIENCE_SECONDS, wait_until

@@ -15,12 +15,12 @@ from pathlib import Path
 import pika
 import pytest
 
+from rmqcluster.base.process.streams import Piped
 from rmqcluster.broker.http import api_path
 from rmqcluster.client import Servers
 from rmqcluster.client.dead_letters import QUEUE_HEADER
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
 from rmqcluster.operate import framing, vhost_access
-from rmqcluster.operate.backup.streams import Piped
 from rmqcluster.operate.messages import files, stream_times
 from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.targets import requests

@@ -15,6 +15,7 @@ import amqp
 import pytest
 from pika import spec
 
+from rmqcluster.broker.definitions.traits import drop_limits
 from rmqcluster.client import Server, Servers
 from rmqcluster.errors import BrokerUnavailable, OperationRefused
 from rmqcluster.operate.transfer import export_format, link, reading
@@ -22,7 +23,6 @@ from rmqcluster.operate.transfer.content import FIELD_TYPES, RawMessage, join_fi
 from rmqcluster.operate.transfer.export_format import first_line, message_line, read_export
 from rmqcluster.operate.transfer.link import Arrival
 from rmqcluster.operate.transfer.reading import QueueReader
-from rmqcluster.operate.transfer.traits import drop_limits
 from tests.operate.transfer.transfer_rig import ODD, essence
 
 FIRST = first_line("/", "q")

@@ -7,9 +7,9 @@ from pathlib import Path
 import pika
 import pytest
 
+from rmqcluster.broker.definitions.traits import arrival_hazards, holding_hazards, queue_traits
 from rmqcluster.client.dead_letters import QUEUE_HEADER
 from rmqcluster.operate.transfer.returning import return_exchange
-from rmqcluster.operate.transfer.traits import arrival_hazards, holding_hazards, queue_traits
 from tests.operate.transfer.transfer_rig import numbered
 
 DEAD = {"x-dead-letter-exchange": "dlx"}

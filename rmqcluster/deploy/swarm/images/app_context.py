@@ -15,11 +15,11 @@ from rmqcluster.base.commands import Command
 from rmqcluster.base.config import parse
 from rmqcluster.base.text import Say, printable
 from rmqcluster.deploy.backups.cluster_files import OUTSIDE
-from rmqcluster.deploy.backups.destination import SSH_KEY_FILE
 from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE
 from rmqcluster.deploy.swarm.project import directory, worker_wiring
 from rmqcluster.deploy.swarm.project.wanted import Project, dotenv
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, APP_FROM, ENV_FILE, SECRETS
+from rmqcluster.destinations.destination import SSH_KEY_FILE
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.application import app_code, app_env, app_files, app_modules, app_packages, app_project
 from rmqcluster.tasks.application.app_project import Pyproject

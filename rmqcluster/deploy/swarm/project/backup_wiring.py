@@ -15,12 +15,12 @@ from urllib.parse import urlsplit
 
 from rmqcluster.base.config import backup_service, parse, table
 from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
-from rmqcluster.deploy.backups.destination import DirectoryDestination, S3Destination, SftpDestination
 from rmqcluster.deploy.backups.service_setup import BackupSetup, destination_of
 from rmqcluster.deploy.swarm.compose import normal_form
 from rmqcluster.deploy.swarm.compose.stack_file import role
 from rmqcluster.deploy.swarm.facts import BACKUP, BACKUP_ROLE, MEMBERS, ROLE_LABEL, SCHEDULER_ROLE
 from rmqcluster.deploy.swarm.project.wiring import Wiring, given
+from rmqcluster.destinations.destination import DirectoryDestination, S3Destination, SftpDestination
 from rmqcluster.errors import ConfigurationError
 
 IMAGE = "BACKUP_IMAGE"

@@ -15,10 +15,10 @@ from rmqcluster.base.process import programs
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.hosts import DEFAULT_DEMO_DIRECTORY
 from rmqcluster.deploy.backups.cluster_files import OUTSIDE
-from rmqcluster.deploy.backups.destination import SSH_KEY_FILE
 from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.worker_wiring import ENV_FILE, SECRETS
+from rmqcluster.destinations.destination import SSH_KEY_FILE
 from rmqcluster.errors import ConfigurationError
 
 NAME = ".gitignore"

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.backups import destination_check
+from rmqcluster.backups.reading.brokers import BackupRequest
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER, SERVICE_REMOVED
 from rmqcluster.deploy.backups.keys import KEY_FILE
 from rmqcluster.deploy.swarm.facts import BACKUP
 from rmqcluster.deploy.swarm.project import environment
-from rmqcluster.operate.backup.brokers import BackupRequest
-from rmqcluster.operate.backup.points import destination_check
-from rmqcluster.operate.backup.points.directory_storage import DirectoryStorage
+from rmqcluster.destinations.directory_storage import DirectoryStorage
 from rmqcluster.operate.targets.stack import StackTarget
 from tests.deploy.swarm.deploy.up_rig import running, swarm  # noqa: F401
 

@@ -1,0 +1,146 @@
+"""Decides whether a point may be written, what it lacks, and which earlier points must stay because of it. Pure."""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from rmqcluster.backups.model.batches import Omission, SavedQueue
+from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, QueueName, is_unfinished
+from rmqcluster.backups.model.exported import Exported
+from rmqcluster.backups.model.held import HeldQueue
+from rmqcluster.backups.model.summary import Pin, PointSummary
+from rmqcluster.base.text import listed, printable
+from rmqcluster.broker.definitions.desired import PARAMETER
+from rmqcluster.cluster.core.points import Gap, GapKind, Obstacle, ObstacleKind
+from rmqcluster.cluster.core.queues.purges import QueueLoss
+from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
+
+DETAIL_CHARACTERS = 240
+NAMES_SHOWN = 3
+# How many points before a loss are searched for its messages. The clocks of two hosts differ, and a cut takes time.
+SEARCHED_POINTS = 4
+# A point would have these queues' messages if it could. NOT_CHOSEN stands for too large for the local volume.
+UNSAVED = (Omission.FAILED, Omission.NOT_CHOSEN)
+History = Mapping[int, Sequence[SavedQueue]]  # what each of some points has of some queues
+
+
+class Mishap(NamedTuple):
+    """A queue has lost its messages, or may have."""
+
+    queue: QueueName
+    what: str  # such as "purge"
+    at: datetime | None = None  # None if it is only known to be later than the last point
+
+
+def obstacle(inventory: Inventory, points: Sequence[PointSummary] = ()) -> Obstacle | None:
+    """Return why this cluster must neither add to these points nor expire them, or None if it may.
+
+    A restored cluster continues the points of the one that it was restored from, until a later one takes over in turn.
+    So does one whose restore was given up, and one to which `recover` has given a new id.
+    """
+    if not inventory.cluster_id:
+        return Obstacle(ObstacleKind.BLANK)
+    if is_unfinished(inventory):
+        return Obstacle(ObstacleKind.RESTORING)
+    if not points or points[-1].cluster_id == inventory.cluster_id:
+        return None
+    record = inventory.parameter(BACKUP_PARAMETER)
+    continued = (record.get("continues"), record.get("abandoned"), inventory.parameter(PARAMETER).get("former_id"))
+    writers = [point.cluster_id for point in points]
+    if writers[-1] in continued or (inventory.cluster_id not in writers and any(each in writers for each in continued)):
+        return None
+    return Obstacle(ObstacleKind.FOREIGN, f"cluster {writers[-1][:8]}")
+
+
+def detail(text: object) -> str:
+    """Return a text as it may go into the record."""
+    return printable(str(text), DETAIL_CHARACTERS)
+
+
+def queue_gaps(queues: Sequence[SavedQueue], version: str) -> Iterator[Gap]:
+    """Yield the gaps that the queues' omissions make. A classic queue that is known to be empty makes none."""
+    if not MESSAGE_BACKUPS.works_on(version):
+        yield Gap(GapKind.SERIES, detail(f"they cannot be read on RabbitMQ {version}"))
+        return
+    kinds = {
+        Omission.FAILED: GapKind.UNREADABLE,
+        Omission.NOT_CHOSEN: GapKind.TOO_LARGE,
+        Omission.TYPE: GapKind.CLASSIC,
+    }
+    for omission, kind in kinds.items():
+        omitted = [queue for queue in queues if queue.omission is omission]
+        if omitted := [queue for queue in omitted if omission in UNSAVED or queue.left_out != 0]:
+            omitted.sort(key=lambda queue: -(queue.left_out or 0))
+            names = listed(tuple(printable(queue.name, 40) for queue in omitted), NAMES_SHOWN)
+            text = names + (f": {omitted[0].problem}" if omitted[0].problem else "")
+            yield Gap(kind, detail(text), len(omitted), sum(queue.left_out or 0 for queue in omitted))
+
+
+def definition_gaps(exported: Exported, undefined: Collection[QueueName]) -> Iterator[Gap]:
+    """Yield the gaps of the definitions. `undefined` are the queues that the cut has found, and they lack."""
+    names = sorted({*map(str, exported.lacking), *(f"queue {vhost} {name}" for vhost, name in undefined)})
+    if exported.is_converting:
+        yield Gap(GapKind.CONVERSION)
+    elif names:
+        yield Gap(GapKind.DEFINITIONS, detail(listed(tuple(names), NAMES_SHOWN)))
+
+
+def mishaps(losses: Iterable[QueueLoss], before: Iterable[HeldQueue], now: Iterable[HeldQueue]) -> list[Mishap]:
+    """Return the reported losses, and each other queue that had messages and is gone or was declared again."""
+    found = [Mishap((loss.vhost, loss.queue), loss.kind.value, datetime.fromtimestamp(loss.at, UTC)) for loss in losses]
+    reported = {mishap.queue for mishap in found}
+    present = {queue.key: queue for queue in now}
+    for old in before:
+        new = present.get(old.key)
+        is_gone = new is None or new.saved.type != old.saved.type or _is_other_incarnation(old, new)
+        if is_gone and old.key not in reported and (old.saved.messages or old.saved.omission in UNSAVED):
+            found.append(Mishap(old.key, "disappearance"))
+    return found
+
+
+def _is_other_incarnation(old: HeldQueue, new: HeldQueue) -> bool:
+    return bool(old.replicas and new.replicas) and set(old.replicas).isdisjoint(new.replicas)
+
+
+def candidates(points: Sequence[PointSummary], before: datetime | None = None) -> list[PointSummary]:
+    """Return the points among which is the last that has something, up to a time or else of all. The oldest is first.
+
+    Each point keeps the last ones that have what it lacks, so the search need not go further back.
+    """
+    recent = [point for point in points if before is None or point.at <= before][-SEARCHED_POINTS:]
+    numbers = {number for point in recent for number in (point.number, *point.kept)}
+    return [point for point in points if point.number in numbers]
+
+
+def pins(mishap: Mishap, points: Sequence[PointSummary], history: History) -> Iterator[Pin]:
+    """Yield a pin for the last point with messages of that queue.
+
+    The loss may have struck during that point's cut. So the point before it is pinned too, if it has far more.
+    """
+    most = 0
+    for point in reversed(candidates(points, mishap.at)):
+        messages = sum(queue.messages for queue in history.get(point.number, ()) if queue.key == mishap.queue)
+        if messages > 2 * most:
+            most = messages
+            yield Pin(point.number, f"before the {mishap.what} of {printable(mishap.queue[1], 80)}", messages)
+
+
+def kept(
+    gaps: Iterable[Gap], unsaved: Collection[QueueName], points: Sequence[PointSummary], history: History
+) -> set[int]:
+    """Return, for each thing that a new point lacks, the last of the earlier `points` that has it."""
+    newest_first = candidates(points)[::-1]
+    having = [[point.number for point in newest_first if _fills(point, gap.kind)] for gap in gaps]
+    whole = {number: {queue.key for queue in queues if not queue.omission} for number, queues in history.items()}
+    having += [[point.number for point in newest_first if key in whole.get(point.number, ())] for key in unsaved]
+    return {numbers[0] for numbers in having if numbers}
+
+
+def _fills(point: PointSummary, kind: str) -> bool:
+    """Tell whether a point has what a gap of this kind stands for. Single queues are judged by their history."""
+    if kind in (GapKind.TASKS, GapKind.TASKS_OFF):
+        return point.manifest.database is not None
+    if kind in (GapKind.DIRECTORY, GapKind.SETUP):
+        return point.has_directory
+    is_of_the_whole = kind in (GapKind.CONVERSION, GapKind.DEFINITIONS, GapKind.SERIES)
+    return is_of_the_whole and all(gap.kind != kind for gap in point.gaps)

@@ -1,0 +1,82 @@
+"""Tries a destination and its login, so that `up` finds a mistake at once.
+
+As a program, it tries those in its environment, and exits with the reason if they do not work. That shows whether the
+service reaches the destination from its own container.
+"""
+
+import os
+import sys
+from contextlib import closing
+from dataclasses import replace
+
+from rmqcluster.backups.storing.points import objects
+from rmqcluster.backups.storing.points.repository import Repository
+from rmqcluster.base.config import table
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.deploy.backups.keys import BackupKey
+from rmqcluster.deploy.backups.service_setup import BackupSetup
+from rmqcluster.deploy.rollout.model import RolloutPlan
+from rmqcluster.destinations.destination import Destination, configured_destination
+from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.storage import temporary_name
+from rmqcluster.errors import OperationRefused, RmqclusterError
+
+MODULE = "rmqcluster.backups.destination_check"
+PATIENCE_SECONDS = 10.0
+
+
+def try_out(destination: Destination, key: BackupKey, *, only_plan: bool) -> bool:
+    """Read from the destination and, without `only_plan`, write to it. Tell whether it has points.
+
+    Raises OperationRefused if that fails, or if its points have another key.
+    """
+    try:
+        with closing(open_storage(destination, patience_seconds=PATIENCE_SECONDS)) as storage:
+            has_points = Repository(storage, key).newest() is not None
+            if not only_plan:
+                storage.put(trial := temporary_name("trial"), b"rmqcluster up has tried this destination\n")
+                storage.delete(trial)
+    except RmqclusterError as error:
+        raise OperationRefused(f"restore points cannot go to BACKUP_TO: {str(error).removesuffix('.')}") from error
+    return has_points
+
+
+def checked(plan: RolloutPlan, setup: BackupSetup, *, only_plan: bool, is_blank: bool, is_stopped: bool) -> RolloutPlan:
+    """Add a refusal to the plan unless the destination can be read and written, and has no points of another key.
+
+    Call it only for a destination, login or key that the service does not run with yet, so that an outage of the
+    storage holds up no other change. With `only_plan`, nothing is written. `is_blank` says that the cluster is new, and
+    `is_stopped` that it has data but does not run. Such a cluster has to start, so it only gets a warning.
+    """
+    if setup.destination is None:
+        return plan
+    try:
+        has_points = try_out(setup.destination, setup.keys.points, only_plan=only_plan)
+    except OperationRefused as problem:
+        if is_stopped and not setup.is_key_new:
+            return replace(plan, warnings=(*plan.warnings, str(problem)))
+        return replace(plan, refusals=(*plan.refusals, f"{problem}. To go on without them, set BACKUP=0 in .env"))
+    if has_points and is_blank:
+        warning = (
+            f"{setup.destination} has the points of an earlier cluster, and gets no others until this one is restored "
+            "from them. To begin again instead, give another BACKUP_TO"
+        )
+        return replace(plan, warnings=(*plan.warnings, warning))
+    return plan
+
+
+def main() -> str | None:
+    """Read from the destination in this process's environment, and return why that has failed, or None."""
+    reader = Reader(os.environ, None, lenient=False)
+    logins = {setting.name: reader.optional(setting) or "" for setting in table.BACKUP_SETTINGS if setting.secret}
+    try:
+        if destination := configured_destination({**os.environ, **logins}):
+            with closing(open_storage(destination, patience_seconds=PATIENCE_SECONDS)) as storage:
+                storage.get(objects.LABEL)
+    except RmqclusterError as error:
+        return str(error)
+    return None
+
+
+if __name__ == "__main__":
+    sys.exit(main())

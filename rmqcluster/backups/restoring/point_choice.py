@@ -1,0 +1,103 @@
+"""Chooses and opens the restore point that `restore` is to use."""
+
+import math
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from rmqcluster.backups.deciding import choosing, rescues, retention
+from rmqcluster.backups.deciding.rescues import Candidate, LossRecord
+from rmqcluster.backups.model.message_choice import QueueChoice
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring import point_reports, sources
+from rmqcluster.backups.restoring.restore_plan import DEFINITIONS, MESSAGES, TASKS
+from rmqcluster.backups.restoring.sources import RestoreSource
+from rmqcluster.backups.storing.points.point_list import ListedPoint, PointList
+from rmqcluster.base.commands import Command
+from rmqcluster.base.moments import in_both_zones
+from rmqcluster.base.text import printable
+
+
+class WantedTime(NamedTuple):
+    """The value of `--at`."""
+
+    moment: datetime
+    has_seconds: bool  # Only then can it name one point, as a file's name does.
+
+
+def whole(found: PointList, wanted: WantedTime | None, only: str | None, options: str = "") -> RestoreSource:
+    """Open the last point until this time, or the newest. This needs no running cluster.
+
+    Raises OperationRefused if that point has lost much of what an earlier one has, unless its exact time was given.
+    `options` are the words that the advised commands have to repeat.
+    """
+    points = _all(found)
+    point = points[-1] if wanted is None else choosing.last_until(points, wanted.moment)
+    earlier = points[: points.index(point)][::-1]
+    if wanted is None or not wanted.has_seconds or point.at.replace(microsecond=0) != wanted.moment:
+        for other in earlier:
+            if lost := ", ".join(_losses(other, point, only)):
+                more = (f" --only {only}" if only else "") + (f" {options}" if options else "")
+                raise choosing.refusal(
+                    f"{point.label} has less than {other.label} ({lost}). Choose one by its exact time:\n"
+                    f"  the earlier:  {Command(f'restore --at {other.time}{more}')}\n"
+                    f"  the later:    {Command(f'restore --at {point.time}{more}')}"
+                )
+    pinned = [other for other in earlier if other.pin and only in (None, MESSAGES)][: choosing.NOTES_MAX]
+    notes = [f"note: {other.label} is the last one {printable(other.pin, 200)}" for other in pinned]
+    return _opened(point, wanted, [*notes, *(f"note: it lacks {line}" for line in point_reports.gap_lines(point))])
+
+
+def for_rehearsal(found: PointList, wanted: WantedTime | None) -> RestoreSource:
+    """Open the last point until this time, or the newest, however little it has."""
+    points = _all(found)
+    point = points[-1] if wanted is None else choosing.last_until(points, wanted.moment)
+    return _opened(point, wanted, [f"note: it lacks {line}" for line in point_reports.gap_lines(point)])
+
+
+def _losses(earlier: ListedPoint, later: ListedPoint, only: str | None) -> Iterator[str]:
+    """Yield the reasons why the operator may rather want the earlier point."""
+    yield from retention.losses(
+        earlier, later, of_definitions=only in (None, DEFINITIONS), of_tasks=only in (None, TASKS)
+    )
+    before, after = earlier.summary.messages, later.summary.messages
+    has_what_later_lacks = earlier.repository is later.repository and earlier.summary.number in later.summary.kept
+    is_before_loss = earlier.pin or has_what_later_lacks or earlier.summary.cluster_id != later.summary.cluster_id
+    if only in (None, MESSAGES) and is_before_loss and retention.has_lost_most(before, after):
+        yield f"messages: {after:,} instead of {before:,}"
+
+
+def for_queues(site: BackupSite, found: PointList, wanted: WantedTime | None, choice: QueueChoice) -> RestoreSource:
+    """Open the point from which these queues get their messages back. See `choosing.for_queues`."""
+    points = _all(found)
+    queues = found.queues(choice, needs_vhost=True)
+    present = sources.present(site, points[-1].at)
+    candidates = {}
+    for previous, point in zip([None, *points], points, strict=False):
+        # The brokers remember a loss for a day. After that, a pin shows that there was one, but not in which queue.
+        may_follow_loss = (previous and previous.pin) or present.record.since == math.inf
+        record = LossRecord() if may_follow_loss else LossRecord(since=-math.inf)
+        counts = rescues.saved_counts(queues.get(point))
+        candidates[Candidate(point.at, point.summary.cluster_id, counts, record, point.label, f"--at {point.time}")] = (
+            point
+        )
+    offer = sources.offer_for(site, list(candidates), present, choice, wanted and wanted.moment)
+    return _opened(candidates[offer.backup], wanted, offer.lines, offer)
+
+
+def _all(found: PointList) -> list[ListedPoint]:
+    if not found.points:
+        places = " or ".join(str(repository.storage) for repository in found.listings) or "this cluster"
+        advice = f"Check that address, name a backup file, or see why none was made:  {Command('status')}"
+        raise choosing.refusal(f"there is no restore point in {places}. {advice}")
+    return found.points
+
+
+def _opened(
+    point: ListedPoint, wanted: WantedTime | None, notes: Sequence[str], offer: choosing.BackupOffer | None = None
+) -> RestoreSource:
+    asked = [f"The time is {in_both_zones(wanted.moment)}."] if wanted else []
+    lines = (*asked, f"The backup is {point.label}, in {printable(str(point.repository), 200)}.", *notes)
+    backup = point.repository.point(point.summary.number)
+    fields = {"point": point_reports.point_json(point)}
+    return RestoreSource(point.label, backup, lines, fields, offer, asks=True, argument=f"--at {point.time}")

@@ -1,0 +1,191 @@
+"""Makes one restore point after the other, from the definitions, a cut, the task database and the sealed directory."""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+
+from rmqcluster import __version__
+from rmqcluster.backups.deciding import rules
+from rmqcluster.backups.message_saving import PROPERTIES_BYTES, schedulers_queues
+from rmqcluster.backups.model.batches import READABLE_TYPES, Omission
+from rmqcluster.backups.model.contents import Inventory, QueueName
+from rmqcluster.backups.model.exported import Exported
+from rmqcluster.backups.model.held import HeldQueue
+from rmqcluster.backups.model.manifest import Manifest
+from rmqcluster.backups.model.message_choice import BacklogSurvey
+from rmqcluster.backups.model.summary import Pin, PointSummary
+from rmqcluster.backups.reading.connection import Brokers
+from rmqcluster.backups.reading.cut import cut
+from rmqcluster.backups.reading.definitions import DefinitionsCache
+from rmqcluster.backups.service import extras
+from rmqcluster.backups.service.access import BrokerAccess
+from rmqcluster.backups.service.settings import BackupServiceSettings
+from rmqcluster.backups.storing.points.draft import Draft
+from rmqcluster.backups.storing.points.point import PointContents
+from rmqcluster.backups.storing.points.repository import PointListing
+from rmqcluster.backups.storing.points.writer import Expired, PointWriter
+from rmqcluster.broker.node.purge_detector import known_losses
+from rmqcluster.cluster.core.points import Obstacle
+from rmqcluster.cluster.core.queues.helpers import PREFIX as HELPER_PREFIX
+from rmqcluster.cluster.core.queues.purges import QueueLoss
+from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
+from rmqcluster.destinations.destination import DirectoryDestination
+from rmqcluster.destinations.disk_reserve import DiskSpace
+from rmqcluster.destinations.opening import open_storage
+from rmqcluster.errors import RmqclusterError
+from rmqcluster.tasks.storage.schema import LANDMARK
+
+
+class Obstructed(RmqclusterError):
+    """This cluster must not write to the destination now."""
+
+    def __init__(self, obstacle: Obstacle) -> None:
+        super().__init__(obstacle.kind)
+        self.obstacle = obstacle
+
+
+@dataclass(frozen=True, slots=True)
+class Made:
+    summary: PointSummary
+    new_pins: Sequence[Pin] = ()
+
+
+class PointMaker:
+    """Keep one for a whole turn, since it remembers what it has read. Methods raise RmqclusterError."""
+
+    def __init__(self, settings: BackupServiceSettings, access: BrokerAccess, database: extras.Database) -> None:
+        self._settings = settings
+        self._access = access
+        self._tasks = extras.TaskSaver(database)
+        self._disks: list[DiskSpace] = []
+        self._storage = open_storage(settings.destination, lambda: self._disks)
+        self._writer = PointWriter(self._storage, settings.key, settings.local_limit_bytes)
+        self._definitions = DefinitionsCache()
+        self._handled_losses: set[str] | None = None  # their ids; None before the first point
+        self._may_expire = False
+
+    def close(self) -> None:
+        self._storage.close()
+
+    def make(self, confirm_turn: Callable[[], None]) -> Made:
+        """Add a point. `confirm_turn` is called before the first write and before the last."""
+        self._may_expire = False
+        confirm_turn()
+        brokers = self._access.brokers()
+        before = self._definitions.read(self._access.session, brokers)
+        _require_leave(before.inventory)
+        listing = self._writer.repository.listing()
+        _require_leave(before.inventory, listing.points)
+        self._may_expire = True
+        estimates = self._estimates(brokers, before.inventory)
+        losses = known_losses(brokers.evaluate) or []
+        draft = self._writer.begin(listing)
+        try:
+            contents, held = self._read(brokers, draft, before, listing.points, draft.too_large(estimates))
+            pins, kept = self._protection(draft, contents, held, self._unhandled(losses, listing.points), listing)
+            confirm_turn()
+            summary = draft.commit(contents, self._settings.every_seconds, pins, kept)
+        except Obstructed:
+            self._may_expire = False
+            raise
+        self._handled_losses = {loss.id for loss in losses}
+        return Made(summary, pins)
+
+    def expire(self) -> Expired | None:
+        """Remove what has expired. Does nothing unless the last `make` has found that the points are this cluster's."""
+        return self._writer.expire() if self._may_expire else None
+
+    def _read(
+        self,
+        brokers: Brokers,
+        draft: Draft,
+        before: Exported,
+        points: Sequence[PointSummary],
+        too_large: set[QueueName],
+    ) -> tuple[PointContents, list[HeldQueue]]:
+        """Return the point's contents, and all queues that the cut has found, including any that the point drops."""
+        omissions = dict.fromkeys(too_large, Omission.NOT_CHOSEN)
+        omissions |= dict.fromkeys(schedulers_queues(before.inventory), Omission.TASKS)
+        at = datetime.now(UTC)
+        held = cut(brokers, draft.held_queues(), draft.store, lambda key: omissions.get(key) or _of_helper(key))
+        held = [queue for queue in held if not _of_helper(queue.key)]
+        after = self._definitions.read(self._access.session, brokers)
+        _require_leave(after.inventory, points)
+        # A queue that was deleted since the cut is only in the earlier reading, and a new one only in the later.
+        keys = {queue.key for queue in held}
+        exported = min((after, before), key=lambda reading: len(keys - reading.queues))
+        exported = replace(exported, is_converting=before.is_converting or after.is_converting)
+        inventory = exported.inventory
+        undefined = keys - exported.queues
+        has_landmark = any(row.get("name") == LANDMARK for row in inventory.rows("exchanges"))
+        tasks, task_gaps = self._tasks.save(draft, is_expected=has_landmark)
+        directory, directory_gaps = extras.sealed_directory(self._settings.sealed_directory)
+        gaps = [*rules.queue_gaps([queue.saved for queue in held], inventory.version)]
+        gaps += [*rules.definition_gaps(exported, undefined), *task_gaps, *directory_gaps]
+        manifest = Manifest(
+            at,
+            inventory.cluster_id,
+            __version__,
+            inventory.version,
+            tasks.dumped if tasks else None,
+            inventory.internal_exchanges_included,
+            inventory.is_exact,
+            MESSAGE_BACKUPS.works_on(inventory.version),
+        )
+        queues = [queue for queue in held if queue.key not in undefined]
+        return PointContents(manifest, inventory, queues, tasks, directory, gaps), held
+
+    def _estimates(self, brokers: Brokers, inventory: Inventory) -> dict[QueueName, int]:
+        """Return the queues' sizes, and note the members' disks. Only a directory as destination needs either."""
+        if not isinstance(self._settings.destination, DirectoryDestination):
+            return {}
+        if not MESSAGE_BACKUPS.works_on(inventory.version):
+            return {}
+        survey = BacklogSurvey.of(brokers.call({"verb": "survey"}))
+        self._disks = survey.disks
+        return {
+            key: (queue.size_bytes or 0) + PROPERTIES_BYTES * (queue.messages or 0)
+            for key, queue in survey.queues.items()
+            if queue.type in READABLE_TYPES
+        }
+
+    def _unhandled(self, losses: Sequence[QueueLoss], points: Sequence[PointSummary]) -> list[QueueLoss]:
+        """Return the losses that have no pin yet. A predecessor has handled those before its last few points."""
+        if self._handled_losses is not None:
+            return [loss for loss in losses if loss.id not in self._handled_losses]
+        recent = points[-rules.SEARCHED_POINTS :]
+        return [loss for loss in losses if recent and loss.at >= recent[0].at.timestamp()]
+
+    def _protection(
+        self,
+        draft: Draft,
+        contents: PointContents,
+        held: Sequence[HeldQueue],
+        losses: Sequence[QueueLoss],
+        listing: PointListing,
+    ) -> tuple[list[Pin], set[int]]:
+        """Return the new pins, and the earlier points that have what this one lacks."""
+        points = listing.points
+        mishaps = rules.mishaps(losses, draft.previous.queues if draft.previous else (), contents.queues)
+        unsaved = {queue.key for queue in held if queue.saved.omission in rules.UNSAVED}
+        times = {None, *(mishap.at for mishap in mishaps)}
+        numbers = {point.number for at in times for point in rules.candidates(points, at)}
+        history = self._history(unsaved | {mishap.queue for mishap in mishaps}, numbers, listing)
+        pins = [pin for mishap in mishaps for pin in rules.pins(mishap, points, history)]
+        return pins, rules.kept(contents.gaps, unsaved, points, history)
+
+    def _history(self, queues: Collection[QueueName], numbers: Collection[int], listing: PointListing) -> rules.History:
+        if not queues:
+            return {}
+        findings = {number: found for number, found in listing.findings.items() if number in numbers}
+        return self._writer.repository.queue_history(queues.__contains__, replace(listing, findings=findings))
+
+
+def _require_leave(inventory: Inventory, points: Sequence[PointSummary] = ()) -> None:
+    if obstacle := rules.obstacle(inventory, points):
+        raise Obstructed(obstacle)
+
+
+def _of_helper(key: QueueName) -> Omission | None:
+    """Leave out a conversion's helper queues, which no definitions of a backup have."""
+    return Omission.NOT_CHOSEN if key[1].startswith(HELPER_PREFIX) else None

@@ -1,0 +1,61 @@
+"""Reads and checks the settings of one instance of the backup service."""
+
+import socket
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from rmqcluster.base.config import backup_service, table
+from rmqcluster.base.config.sources import Reader
+from rmqcluster.deploy.backups.keys import BackupKey, parse_keys
+from rmqcluster.destinations.destination import Destination, DirectoryDestination, configured_destination
+from rmqcluster.errors import ConfigurationError
+
+
+@dataclass(frozen=True, slots=True)
+class BackupServiceSettings:
+    host: str
+    key: BackupKey
+    every_seconds: float
+    destination: Destination
+    local_limit_bytes: int | None = None  # None unless the destination is this host's local volume
+    sealed_directory: Path | None = None
+
+    @property
+    def is_local(self) -> bool:
+        return self.local_limit_bytes is not None
+
+    @property
+    def place(self) -> str:
+        """Where the points are, as the status names it."""
+        return self.host if self.is_local else str(self.destination)
+
+
+def read_settings(environ: Mapping[str, str]) -> BackupServiceSettings:
+    """Raises ConfigurationError."""
+    reader = Reader(environ, None, lenient=False)
+    identity = reader.secret(backup_service.IDENTITY)
+    login = {row.name: reader.optional(row) or "" for row in (table.BACKUP_S3_KEY_ID, table.BACKUP_S3_SECRET)}
+    host = reader.optional(backup_service.HOST) or socket.gethostname()
+    every_seconds = reader.value(table.BACKUP_EVERY)
+    limit_bytes = reader.value(table.BACKUP_LOCAL_LIMIT)
+    volume = reader.value(backup_service.VOLUME)
+    sealed_directory = reader.optional(backup_service.SEALED_DIRECTORY)
+    if reader.problems or identity is None:
+        missing = f"{backup_service.IDENTITY.name} is not set. The backup service is started by `up`, which sets it"
+        raise ConfigurationError("\n".join(reader.problems) or missing)
+    keys = parse_keys(identity.value, backup_service.IDENTITY.name)
+    if keys.directory is not None:
+        raise ConfigurationError(
+            f"{backup_service.IDENTITY.name} also has the key of the cluster's directory, which must stay off the "
+            "hosts. Give the service only the first key"
+        )
+    destination = configured_destination({**reader.values, **login})
+    return BackupServiceSettings(
+        host,
+        keys.points,
+        every_seconds,
+        destination or DirectoryDestination(volume),
+        None if destination else limit_bytes,
+        sealed_directory,
+    )

@@ -1,0 +1,1 @@
+"""The backup file, its encryption, and a directory of such files."""

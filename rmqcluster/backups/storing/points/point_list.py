@@ -1,0 +1,111 @@
+"""Lists the restore points of all of a cluster's storages. With local volumes, each host has some of them."""
+
+import heapq
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from rmqcluster.backups.model.batches import SavedQueue
+from rmqcluster.backups.model.contents import QueueName
+from rmqcluster.backups.model.message_choice import QueueChoice
+from rmqcluster.backups.model.summary import PointSummary, RowCount
+from rmqcluster.backups.storing.points.repository import PointListing, Repository
+from rmqcluster.base.moments import in_both_zones
+from rmqcluster.base.parallel import in_parallel
+from rmqcluster.cluster.core.points import GapKind
+from rmqcluster.deploy.backups.keys import BackupKey
+from rmqcluster.destinations.storage import ReadableStorage
+from rmqcluster.errors import RmqclusterError
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ListedPoint:
+    """A point, and the repository that has it."""
+
+    repository: Repository
+    summary: PointSummary
+    pin: str = ""  # why it is kept, if it is the last one before a loss
+
+    @property
+    def at(self) -> datetime:
+        return self.summary.at
+
+    @property
+    def label(self) -> str:
+        return f"the point of {in_both_zones(self.at)}"
+
+    @property
+    def time(self) -> str:
+        """Its local time as `--at` takes it. That has the offset, so it means the same in any zone and season."""
+        return self.at.astimezone().isoformat(timespec="seconds").replace("+00:00", "Z")
+
+    @property
+    def is_complete(self) -> bool:
+        return all(gap.kind != GapKind.DEFINITIONS for gap in self.summary.gaps)
+
+    @property
+    def counts(self) -> Mapping[str, RowCount]:
+        return self.summary.counts
+
+    @property
+    def tasks(self) -> int | None:
+        database = self.summary.manifest.database
+        return None if database is None else database.tasks
+
+
+@dataclass(frozen=True, slots=True)
+class PointList:
+    points: list[ListedPoint]  # the oldest first
+    problems: list[str]  # the storages and points that could not be read
+    listings: Mapping[Repository, PointListing]
+
+    def queues(self, choice: QueueChoice, *, needs_vhost: bool) -> dict[ListedPoint, list[SavedQueue]]:
+        """Return what each point has of the chosen queues. One without messages, or a damaged one, is left out.
+
+        Raises WrongArgument if the points have queues, but none with one of the chosen names. With `needs_vhost`, it
+        is also raised if they have none in the chosen vhost.
+        """
+        seen: set[QueueName] = set()
+
+        def is_chosen(queue: QueueName) -> bool:
+            seen.add(queue)
+            return choice.vhost in (None, queue[0]) and (not choice.names or queue[1] in choice.names)
+
+        histories = {
+            repository: repository.queue_history(is_chosen, listing) for repository, listing in self.listings.items()
+        }
+        known = {name for vhost, name in seen if choice.vhost in (None, vhost)}
+        unknown = {*choice.names} - known
+        if seen and (unknown or (needs_vhost and not known)):
+            QueueChoice(tuple(sorted(unknown)), choice.vhost).among(seen, "the restore points")
+        return {
+            point: histories[point.repository][point.summary.number]
+            for point in self.points
+            if point.summary.manifest.messages_included and point.summary.number in histories[point.repository]
+        }
+
+
+def read(storages: Sequence[ReadableStorage], key: BackupKey) -> PointList:
+    """List the points. If no storage can be read, the first one's error is raised."""
+
+    def attempt(repository: Repository) -> PointListing | RmqclusterError:
+        try:
+            return repository.listing()
+        except RmqclusterError as error:
+            return error
+
+    repositories = [Repository(storage, key) for storage in storages]
+    results = dict(zip(repositories, in_parallel(attempt, repositories), strict=True))
+    listings = {repository: result for repository, result in results.items() if isinstance(result, PointListing)}
+    errors = [result for result in results.values() if isinstance(result, RmqclusterError)]
+    if errors and not listings:
+        raise errors[0]
+    errors += [problem for listing in listings.values() for problem in listing.problems.values()]
+    # Within a repository the numbers give the order, which holds even if the clock was set back.
+    points = heapq.merge(*(_points(*entry) for entry in listings.items()), key=lambda point: point.at)
+    return PointList(list(points), list(map(str, errors)), listings)
+
+
+def _points(repository: Repository, listing: PointListing) -> list[ListedPoint]:
+    pinned = listing.pinned
+    return [ListedPoint(repository, summary, pinned.get(summary.number, "")) for summary in listing.points]

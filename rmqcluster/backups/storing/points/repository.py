@@ -1,0 +1,151 @@
+"""Lists and opens the restore points in a storage. It never writes."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from rmqcluster.backups.model.batches import SavedQueue, parse_index
+from rmqcluster.backups.model.contents import QueueName
+from rmqcluster.backups.model.summary import PointSummary
+from rmqcluster.backups.storing.points import manifests, objects
+from rmqcluster.backups.storing.points.manifests import PointManifest
+from rmqcluster.backups.storing.points.object_reader import ObjectReader
+from rmqcluster.backups.storing.points.objects import Damaged, ForeignRepository, NewerPointFormat
+from rmqcluster.backups.storing.points.point import INDEX, Point
+from rmqcluster.base.parallel import in_parallel
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKey, Undecryptable
+from rmqcluster.destinations.storage import ReadableStorage
+from rmqcluster.errors import CommandFailed
+
+Finding = PointManifest | Damaged | NewerPointFormat | None  # None for an abandoned number
+
+
+@dataclass(frozen=True, slots=True)
+class PointListing:
+    """The manifests of a repository at one moment."""
+
+    findings: Mapping[int, Finding]  # in the order of their numbers
+    sizes: Mapping[str, int]  # of the manifests, by name
+    is_labelled: bool  # whether the repository has an intact label with our key
+
+    @property
+    def manifests(self) -> list[PointManifest]:
+        return [found for found in self.findings.values() if isinstance(found, PointManifest)]
+
+    @property
+    def points(self) -> list[PointSummary]:
+        """The points that can be read, the oldest first."""
+        return [manifest.summary for manifest in self.manifests]
+
+    @property
+    def problems(self) -> dict[int, CommandFailed]:
+        """What is wrong with each of the others."""
+        return {number: found for number, found in self.findings.items() if isinstance(found, CommandFailed)}
+
+    @property
+    def pinned(self) -> dict[int, str]:
+        """Why each pinned point is kept."""
+        return {pin.number: pin.reason for newest in self.points[-1:] for pin in newest.pins}
+
+    @property
+    def highest_number(self) -> int:
+        return max(self.findings, default=0)
+
+
+class Repository:
+    """The points in a storage. It reads each manifest only once, since those never change.
+
+    Every method raises StorageFailed, ForeignRepository or NewerPointFormat.
+    """
+
+    def __init__(self, storage: ReadableStorage, key: BackupKey) -> None:
+        self.storage = storage
+        self.key = key
+        self.reader = ObjectReader(storage, key)
+        self._known: dict[tuple[str, int], Finding] = {}  # by name and size
+
+    def __str__(self) -> str:
+        return str(self.storage)
+
+    def sizes(self, folder: str) -> dict[str, int]:
+        """Return the sizes of our objects in a folder."""
+        return {name: size for name, size in self.storage.list(folder).items() if objects.is_ours(name)}
+
+    def listing(self) -> PointListing:
+        """Read the manifests. One that is damaged hides no other."""
+        label = objects.parse_label(self.storage.get(objects.LABEL) or b"")
+        if label is not None and label[0] > objects.FORMAT:
+            raise NewerPointFormat(f"the repository in {self}", label[0])
+        sizes = self.sizes(objects.POINTS)
+        # A damaged manifest is read again each time, because somebody may have repaired it.
+        known: dict[tuple[str, int], Finding] = {
+            entry: found
+            for entry in sizes.items()
+            if entry in self._known and not isinstance(found := self._known[entry], Damaged)
+        }
+        new = [entry for entry in sizes.items() if entry not in known]
+        for entry, (exists, finding) in zip(new, in_parallel(self._read, [name for name, _ in new]), strict=True):
+            if exists:  # Otherwise it has just expired.
+                known[entry] = finding
+        self._known = known
+        findings = dict(sorted((objects.number_of(name), found) for (name, _), found in known.items()))
+        is_labelled = label is not None and label[1] == self.key.fingerprint
+        is_unreadable = all(isinstance(found, Damaged) for found in findings.values())
+        if not is_labelled and is_unreadable and (label is not None or findings):
+            raise ForeignRepository(
+                f"the points in {self} were written with another key. Use the {KEY_FILE} of the cluster that wrote "
+                "them, or choose another destination"
+            )
+        return PointListing(findings, sizes, is_labelled)
+
+    def forget(self) -> None:
+        """Have the next listing read all manifests again, in case somebody has copied others over them."""
+        self._known = {}
+
+    def newest(self) -> PointSummary | None:
+        """Return the newest point that can be read, or None if there is none."""
+        return next(reversed(self.listing().points), None)
+
+    def point(self, number: int) -> Point:
+        """Open a point. Raises CommandFailed if it is gone, and Damaged."""
+        _, found = self._read(objects.point_name(number))
+        if found is None:
+            raise CommandFailed(f"{self} has no point {number}. It may have expired; list the points again")
+        if isinstance(found, CommandFailed):
+            raise found
+        point = Point(self.reader, found, self.reader.fetch_intact(found.objects))
+        point.check_documents()
+        return point
+
+    def queue_history(self, wanted: Callable[[QueueName], bool], listing: PointListing) -> dict[int, list[SavedQueue]]:
+        """Return what each point has of the `wanted` queues.
+
+        A point whose index is damaged is left out.
+        """
+        documents = {manifest.summary.number: manifest.documents[INDEX] for manifest in listing.manifests}
+        fetched = self.reader.fetch_intact(stored for document in documents.values() for stored in document.objects)
+        by_content: dict[str, list[SavedQueue]] = {}
+        for document in documents.values():
+            if document.sha256 not in by_content and all(stored in fetched for stored in document.objects):
+                rows = parse_json(self.reader.text(document, fetched))
+                chosen = (row for row in rows if wanted((row["vhost"], row["name"])))
+                by_content[document.sha256] = list(parse_index(chosen))
+        return {
+            number: by_content[document.sha256]
+            for number, document in documents.items()
+            if all(stored in fetched for stored in document.objects)
+        }
+
+    def _read(self, name: str) -> tuple[bool, Finding]:
+        """Return whether a manifest exists, and what it is."""
+        try:
+            data = self.reader.get(name)
+            if data is None:
+                return False, None
+            return True, manifests.decode(objects.unsealed(self.key, data), name, self)
+        except Undecryptable:
+            return True, Damaged(self, name, "is damaged, or was written with another key")
+        except ValueError as problem:
+            return True, Damaged(self, name, str(problem))
+        except (Damaged, NewerPointFormat) as error:
+            return True, error

@@ -1,0 +1,141 @@
+"""Adds restore points to a repository, and expires them.
+
+A point exists once its manifest does, and that is written last. Its number is claimed by put-if-absent, and a pack is
+removed only when the number that it was written for is taken. So a second writer costs points, but damages none.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from rmqcluster.backups.deciding import expiry
+from rmqcluster.backups.model.held import HeldQueue
+from rmqcluster.backups.storing.points import objects
+from rmqcluster.backups.storing.points.bound import Bound
+from rmqcluster.backups.storing.points.checking import ObjectCheck
+from rmqcluster.backups.storing.points.draft import Draft
+from rmqcluster.backups.storing.points.objects import Stored
+from rmqcluster.backups.storing.points.point import QUEUES, Point
+from rmqcluster.backups.storing.points.repository import PointListing, Repository
+from rmqcluster.backups.storing.points.upkeep import RepositoryUpkeep
+from rmqcluster.backups.storing.points.upload import Upload, VolumeRoom
+from rmqcluster.deploy.backups.keys import BackupKey
+from rmqcluster.destinations.storage import Storage
+
+CRAMPED_SECONDS = expiry.DAY  # how long the warning lasts, on the running clock
+
+
+@dataclass(frozen=True, slots=True)
+class Expired:
+    numbers: frozenset[int]
+    is_cramped: bool  # A local volume's bound has lately removed points before their time.
+    damage: tuple[str, ...]  # what was found to be lost since the last expiry, and each unreadable manifest
+
+
+class PointWriter:
+    """Keep one for as long as you write, since it remembers what it has read and checked. Use it from one thread.
+
+    `limit_bytes` is for a local volume. Every method raises StorageFailed, ForeignRepository or NewerPointFormat.
+    """
+
+    def __init__(self, storage: Storage, key: BackupKey, limit_bytes: int | None = None) -> None:
+        self.repository = Repository(storage, key)
+        self._storage = storage
+        self._upkeep = RepositoryUpkeep(self.repository, storage)
+        self._check = ObjectCheck(self.repository.reader)
+        self._bound = None if limit_bytes is None else Bound(storage, limit_bytes)
+        self._copies: dict[Stored, bytes] = {}
+        self._queues: dict[str, tuple[HeldQueue, ...]] = {}
+        self._cramped_at: float | None = None
+        self._lost: set[str] = set()
+
+    def begin(self, listing: PointListing | None = None) -> Draft:
+        """Begin the next point. Any earlier draft, also one of another process, can no longer be completed.
+
+        A `listing` that the caller has just made saves its requests.
+        """
+        listing, sizes = self._upkeep.abandon_unfinished(listing)
+        if not listing.is_labelled:
+            self._label()
+        previous = self._checked_previous(listing, sizes)
+        room = None
+        if self._bound is not None:
+            fixed_bytes = _fixed_bytes(listing, self._upkeep.needs(listing, sizes), sizes)
+            usable_bytes = self._bound.usable_bytes(sizes)
+            room = VolumeRoom(self._bound, usable_bytes, sum(sizes.values()), fixed_bytes, self._shrink)
+        number = listing.highest_number + 1
+        newest = next(reversed(listing.points), None)
+        origin = objects.origin(str(self._storage), newest.at if newest else None)
+        self._queues = {}
+        remembered = (self._check.damaged, self._copies, self._queues)
+        upload = Upload(self.repository, self._storage, number, origin, room, *remembered)
+        return Draft(upload, previous, newest)
+
+    def expire(self) -> Expired:
+        """Remove old points, unused packs and what a failed draft has left. This works on a full destination."""
+        listing, sizes = self._upkeep.abandon_unfinished()
+        numbers = expiry.expired(listing.points, listing.problems)
+        if self._bound is not None:
+            numbers |= self._crowded_out(listing, sizes, self._bound.usable_bytes(sizes), numbers)
+        self._upkeep.remove(numbers, listing, sizes)
+        self._upkeep.remove_old_strays()
+        now = listing.points[-1].running_seconds if listing.points else 0
+        is_cramped = self._cramped_at is not None and now - self._cramped_at < CRAMPED_SECONDS
+        damage = [f"{name} in {self._storage} was missing or damaged" for name in sorted(self._lost)]
+        damage += [str(problem) for number, problem in listing.problems.items() if number not in numbers]
+        self._lost = set()
+        return Expired(frozenset(numbers), is_cramped, tuple(damage))
+
+    def _label(self) -> None:
+        label = objects.label(self.repository.key)
+        if not self._storage.put_if_absent(objects.LABEL, label) and not self.repository.listing().is_labelled:
+            self._storage.put(objects.LABEL, label)  # It was damaged. `listing` refuses another key's repository.
+
+    def _checked_previous(self, listing: PointListing, sizes: Mapping[str, int]) -> Point | None:
+        """Open the newest point, and check a share of its objects. Return None if its documents are lost."""
+        if not listing.manifests:
+            return None
+        newest = listing.manifests[-1]
+        needed = set(newest.objects)
+        self._copies = {stored: data for stored, data in self._copies.items() if stored in needed}
+        self._copies |= self.repository.reader.fetch_intact(needed - self._copies.keys())
+        if unreadable := needed - self._copies.keys():
+            self._lost |= {stored.name for stored in unreadable}
+            return None
+        point = Point(self.repository.reader, newest, self._copies)
+        if (queues := self._queues.get(newest.documents[QUEUES].sha256)) is not None:
+            point.queues = queues  # Parsing thousands of them again would be most of a point's work.
+        lost = self._check.run([*needed, *(pack.stored for pack in point.packs)], sizes)
+        self._lost |= {stored.name for stored in lost}
+        for stored in lost & needed:  # Earlier points may share it, and this repairs them too.
+            self._storage.put(stored.name, self._copies[stored])
+            lost.remove(stored)
+        return point
+
+    def _shrink(self, limit_bytes: int) -> int:
+        """Remove points until the others fit into `limit_bytes`, if that can be done. Return what they take then."""
+        listing, sizes = self._upkeep.look()
+        needs = self._upkeep.needs(listing, sizes)
+        if _fixed_bytes(listing, needs, sizes) > limit_bytes:
+            return _size_of(needs, needs, sizes)
+        numbers = self._crowded_out(listing, sizes, limit_bytes, set())
+        self._upkeep.remove(numbers, listing, sizes)
+        self._upkeep.delete(self._upkeep.strays(listing, sizes))  # The bound comes before their period of grace.
+        return _size_of(needs.keys() - numbers, needs, sizes)
+
+    def _crowded_out(
+        self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]
+    ) -> set[int]:
+        numbers = self._upkeep.crowded_out(listing, sizes, limit_bytes, gone)
+        if numbers:
+            self._cramped_at = listing.points[-1].running_seconds
+        return numbers
+
+
+def _fixed_bytes(listing: PointListing, needs: Mapping[int, Collection[str]], sizes: Mapping[str, int]) -> int:
+    """Return the size of the points that no bound removes: the newest, and any unreadable ones after it."""
+    newest = listing.points[-1].number if listing.points else 0
+    return _size_of((number for number in needs if number >= newest), needs, sizes)
+
+
+def _size_of(numbers: Iterable[int], needs: Mapping[int, Collection[str]], sizes: Mapping[str, int]) -> int:
+    return sum(sizes.get(name, 0) for name in {name for number in numbers for name in needs[number]})

@@ -1,8 +1,0 @@
-"""Backs up and restores the definitions, the task database and messages, in the same way on every platform.
-
-`taking.py`, `restore_plan.py` and `restoring.py` are the entry points.
-
-Messages are read inside the running brokers. A second broker on a copy of a member would need a frozen broker, disk
-space and a network namespace, which a Swarm container cannot make. Classic queues are left out, because they can show
-their messages only by delivering them.
-"""

@@ -1,8 +1,0 @@
-"""Restore points, and the encrypted repository that keeps them.
-
-`opening.py` opens a destination's storage, `repository.py` reads it, and `writer.py` adds and expires points.
-`objects.py` describes what is stored.
-
-restic was not used: each of its snapshots would need a local mirror of the backlog, and each run a key derivation, an
-index and a lock.
-"""
