@@ -19,12 +19,14 @@ from pathlib import Path
 from typing import IO
 
 from rmqcluster import __version__
-from rmqcluster.backups.deciding.rescues import Candidate, LossRecord
+from rmqcluster.backups.deciding import rescues
+from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.deciding.retention import is_temporary
 from rmqcluster.backups.message_saving import MessageOptions, MessageSource
 from rmqcluster.backups.model.batches import READABLE_TYPES, Omission, SavedQueue
 from rmqcluster.backups.model.blob import Sink
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory
+from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.manifest import Dumped, Manifest
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.model.references import Reference, dangling
@@ -141,11 +143,12 @@ def take_generation(site: BackupSite, path: Path, keep: int, options: BackupOpti
         at = datetime.now(UTC)
         contents, lacking = _read_brokers(site)
         _check_directory(backups, contents)
-        previous = next((earlier for earlier in backups.generations if continues(contents, {earlier.cluster_id})), None)
+        previous = next((each for each in backups.generations if continues(contents, {each.cluster_id})), None)
         had_tasks = bool(previous and previous.tasks is not None)
         source = _database(site, contents, with_tasks=options.with_tasks, had_tasks=had_tasks)
-        last = next((earlier.candidate for earlier in backups.generations if earlier.index is not None), None)
-        taken = _Writer(site, stream, path, options, at, contents, lacking, source, last).write()
+        own = [each for each in reversed(backups.generations) if each.cluster_id in contents.own_ids]
+        earlier = [each.candidate for each in own if each.index is not None]
+        taken = _Writer(site, stream, path, options, at, contents, lacking, source, earlier).write()
         file = backups.next_path(at, is_complete=taken.is_complete)
         archive.read_back(stream, file, options.key)
     taken = replace(taken, pruned=directory.prune(backups, file, keep, is_complete=taken.is_complete))
@@ -179,7 +182,7 @@ class _Writer:
     contents: Inventory
     lacking: list[Reference]
     source: _DumpSource
-    last: Candidate | None = None  # the directory's last backup with messages
+    earlier: Sequence[Candidate] = ()  # this cluster's backups with messages in that directory, the oldest first
     problem: str = ""  # why the messages could not be saved
 
     def write(self) -> Taken:
@@ -211,9 +214,10 @@ class _Writer:
             self.problem = getattr(error, "strerror", None) or str(error)
             raise
 
-    def _loss_record(self) -> LossRecord:
-        known = read_losses(self.site)
-        return known if self.last is None else known.continuing(self.last, self.at)
+    def _loss_record(self, index: Sequence[SavedQueue]) -> LossRecord:
+        new = Candidate.of(self.at, self.contents.cluster_id, index, read_losses(self.site))
+        last_record = self.earlier[-1].record if self.earlier else LossRecord()
+        return rescues.record_for(new, last_record, self.earlier, {backup.stamp for backup in self.earlier})
 
     def _write(self, save_messages: Callable[[Sink], Sequence[SavedQueue]] | None) -> Taken:
         database, dumped = (None, None) if isinstance(self.source, str) else self.source

@@ -8,10 +8,20 @@ from pika.exceptions import AMQPError
 
 from rmqcluster.broker.node import purge_detector
 from rmqcluster.broker.workload.sampler import Sampler
+from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 from tests.contract.broker import PASSWORD, USER, VHOST, fill, receive
 from tests.support import other_protocols
 
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("contract")]
+
+
+def trace_losses(broker):
+    """Starts a new detector, since only one that has not seen the declaration counts a small deletion."""
+    broker.value("[exit(Pid, kill) || Pid <- [whereis('rmqcluster_purges')], is_pid(Pid)]")
+    purge_detector.start(broker.ctl.read_json)
+    broker.await_value(
+        True, "erlang:trace_info({rabbit_amqqueue, purge, 1}, meta) =:= {meta, whereis('rmqcluster_purges')}"
+    )
 
 
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
@@ -22,18 +32,39 @@ def test_a_purge_and_a_deletion_can_be_traced_with_their_account_and_count(broke
 
     with broker.channel() as channel:
         fill(channel, f"lost_{kind}", kind, 3)
-        # Only a detector that has not seen the declaration counts a small deletion.
-        broker.value("[exit(Pid, kill) || Pid <- [whereis('rmqcluster_purges')], is_pid(Pid)]")
-        purge_detector.start(broker.ctl.read_json)
-        broker.await_value(
-            True, "erlang:trace_info({rabbit_amqqueue, purge, 1}, meta) =:= {meta, whereis('rmqcluster_purges')}"
-        )
+        trace_losses(broker)
         channel.queue_purge(f"lost_{kind}")
         for _ in range(2):
             channel.basic_publish("", f"lost_{kind}", b"")
         channel.queue_delete(f"lost_{kind}")
 
     broker.shows({("purge", USER, 3), ("deletion", USER, 2)}, losses)
+
+
+def test_a_loss_has_the_id_of_its_queue_and_a_purge_its_place_in_the_log(broker):
+    def places():
+        known = purge_detector.known_losses(broker.ctl.read_json)
+        return {(loss.kind, loss.replicas, loss.index) for loss in known if loss.queue == "placed"}
+
+    def of_replica(expression):
+        found = 'hd([rmqcluster_ra:name(Q) || Q <- rabbit_amqqueue:list(), element(4, element(2, Q)) =:= <<"placed">>])'
+        return broker.value(f"Name = {found}, {expression}")
+
+    if not MESSAGE_BACKUPS.works_on(broker.value("list_to_binary(rabbit_misc:version())")):
+        pytest.skip("messages are saved only from 4.2 on")
+    with broker.channel() as channel:
+        fill(channel, "placed", "quorum", 3)
+        trace_losses(broker)
+        replica = of_replica("erlang:crc32(rmqcluster_ra:uid(Name))")
+        applied = of_replica("rmqcluster_ra:counter(Name, last_applied, null)")
+        channel.queue_purge("placed")
+        for _ in range(2):
+            channel.basic_publish("", "placed", b"")
+        broker.shows({("purge", (replica,), applied + 1)}, places)
+        assert of_replica("apply('rmqcluster_purges', last_purge, [Name])") == applied + 1
+        channel.queue_delete("placed")
+
+    broker.shows({("purge", (replica,), applied + 1), ("deletion", (replica,), None)}, places)
 
 
 def test_refused_logins_and_declarations_can_be_counted(broker):

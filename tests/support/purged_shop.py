@@ -4,13 +4,13 @@ from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 from rmqcluster.backups import taking
-from rmqcluster.backups.deciding.rescues import LossRecord
 from rmqcluster.backups.model.batches import Batch, Omission, SavedQueue
+from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.message_choice import BacklogSurvey, LiveQueue
 from rmqcluster.backups.reading import brokers
 from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.restoring import message_restoring, sources
-from rmqcluster.cluster.core.queues.purges import LossKind, QueueLoss
+from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 from tests.support.backup_rig import queue
 
 DAY = timedelta(days=1)
@@ -42,10 +42,11 @@ class Shop:
     def wait(self, **length):
         self.now += timedelta(**length)
 
-    def purge(self, name, kind=LossKind.PURGE):
+    def purge(self, name, kind=LossKind.PURGE, **place):
         lost = len(self.messages.pop(name, ()))
         number = str(len(self.losses))
-        self.losses.append(QueueLoss(number, kind, self.now.timestamp(), "/fog", name, lost, "ada", "rabbit@a"))
+        facts = (kind, self.now.timestamp(), "/fog", name, lost, "ada", "rabbit@a")
+        self.losses.append(PlacedLoss(number, *facts, **place))
 
     def delete(self, name):
         self.purge(name, LossKind.DELETION)

@@ -1,6 +1,7 @@
 """Chooses the backup file or restore point from which some queues get their messages back. Pure.
 
-After a purge or a deletion, that is the last one from before it. It never is one without messages of those queues.
+After a purge or a deletion, that is the last one from before it (see `rescues.py`). It never is one without
+messages of those queues.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -51,28 +52,34 @@ def refill(backup: Candidate, queue: QueueName) -> Refill:
 
 
 def last_until(backups: Sequence[D], until: datetime) -> D:
-    """Return the last backup at or before this time, counting whole seconds. Raises OperationRefused."""
-    if earlier := [backup for backup in backups if backup.at.replace(microsecond=0) <= until]:
+    """Return the backup of this second, or else the last one before it. Raises OperationRefused."""
+    if earlier := _of_second(backups, until) or [
+        backup for backup in backups if backup.at.replace(microsecond=0) <= until
+    ]:
         return earlier[-1]
     raise refusal(f"there is no point from {in_both_zones(until)} or earlier. The oldest is {backups[0].label}")
+
+
+def _of_second(backups: Sequence[D], moment: datetime) -> list[D]:
+    return [backup for backup in backups if backup.at.replace(microsecond=0) == moment]
 
 
 def for_queues(
     backups: Sequence[Candidate],
     present: Candidate,
     choice: QueueChoice,
-    until: datetime | None = None,
-    refills: Collection[Refill] = (),
+    until: datetime | None,
+    refills: Collection[Refill],
+    own_ids: Collection[str],
 ) -> BackupOffer:
     """Choose among `backups`, which has the oldest first. Raises OperationRefused or WrongArgument.
 
     `present` is the running cluster, `until` the time that the operator has asked for, and `refills` the losses that
-    have been undone.
+    have been undone. Only backups with one of the cluster's `own_ids` can undo a loss.
     """
     chosen = _chosen_queues(backups, choice)
-    found = [rescue for rescue in rescues.find(backups, present) if rescue.queue in chosen]
-    if present.cluster_id != backups[-1].cluster_id:  # The losses of another cluster are not why this one lacks them.
-        found = [rescue for rescue in found if rescue.loss in present.record.losses]
+    own = [backup for backup in backups if backup.cluster_id in own_ids]
+    found = [rescue for rescue in rescues.find(own, present) if rescue.queue in chosen]
     chooser = _Chooser(backups, choice, found, refills)
     groups = [{queue} for queue in sorted(chosen)] if choice.names else [chosen]
     offers = [chooser.latest(group) if until is None else chooser.at(until, group) for group in groups]
@@ -80,7 +87,7 @@ def for_queues(
     if any(offer.backup is not backup for offer in offers):
         raise refusal(f"the messages of {_names(chosen)} are in different backups. Restore one queue at a time")
     lines = [*(line for offer in offers for line in offer.lines), *list(chooser.notes(backup, chosen))[:NOTES_MAX]]
-    lost_since = {rescue.queue for rescue in found if rescue.at >= backup.at.timestamp()}
+    lost_since = {rescue.queue for rescue in found if chooser.follows(rescue, backup)}
     emptied = frozenset(queue for queue in lost_since if refill(backup, queue) not in refills)
     later = backups[backups.index(backup) + 1 :]
     return BackupOffer(
@@ -90,7 +97,7 @@ def for_queues(
 
 def _chosen_queues(backups: Sequence[Candidate], choice: QueueChoice) -> set[QueueName]:
     """Return the chosen queues. One whose messages were never saved does not make a name ambiguous."""
-    counts = [(queue, count) for backup in backups for queue, count in (backup.counts or {}).items()]
+    counts = [(queue, backup.count(queue)) for backup in backups for queue in backup.queues or ()]
     saved = {queue for queue, count in counts if count is not None}
     for name in choice.names:
         vhosts = {queue[0] for queue, _ in counts if queue[1] == name and choice.vhost in (None, queue[0])}
@@ -106,6 +113,10 @@ class _Chooser:
     found: Sequence[Rescue]  # the earliest first
     refills: Collection[Refill]
 
+    def follows(self, rescue: Rescue, backup: Candidate) -> bool:
+        """Tell whether this loss is known to have come after the backup."""
+        return rescue.witness is not None and self.backups.index(rescue.witness) >= self.backups.index(backup)
+
     def latest(self, queues: Collection[QueueName]) -> BackupOffer:
         """Offer the backup from before the queues' latest loss or, without one, the last that has their messages."""
         if losses := [rescue for rescue in self.found if rescue.queue in queues]:
@@ -117,17 +128,17 @@ class _Chooser:
 
     def at(self, until: datetime, queues: Collection[QueueName]) -> BackupOffer:
         """Offer the backup of this time, unless a loss shortly before has left it without messages."""
-        # A notification names a loss by its second. The last backup until then may have read the queue after it.
-        named = [rescue for rescue in self.found if rescue.loss and int(rescue.at) == until.timestamp()]
-        if losses := [rescue for rescue in named if rescue.queue in queues and rescue.backup]:
-            return self._before(losses, queues)
+        # A notification names a loss by its second, on another clock than that of the backups.
+        losses = [rescue for rescue in self.found if rescue.queue in queues]
+        named = [rescue for rescue in losses if rescue.loss and int(rescue.at) == until.timestamp()]
+        if any(rescue.backup for rescue in named) or (named and not _of_second(self.backups, until)):
+            return self._before(named, queues)
         backup = last_until(self.backups, until)
         if _total(backup, queues):
             return BackupOffer(backup)
-        seconds = backup.at.timestamp()
-        period = (seconds - INCIDENT_SECONDS, seconds + rescues.OVERLAP_SECONDS)
-        if losses := [rescue for rescue in self.found if rescue.queue in queues and period[0] < rescue.at < period[1]]:
-            offer = self._before(losses, queues)
+        recent = [rescue for rescue in losses if rescue.at > backup.stamp - INCIDENT_SECONDS and rescue.witness]
+        if earlier := [rescue for rescue in recent if not self.follows(rescue, backup)]:
+            offer = self._before(earlier, queues)
             return replace(offer, lines=(f"There are none of these messages in {backup.label}.", *offer.lines))
         other = self._last_with_messages(queues, backup.at) or self._last_with_messages(queues)
         raise refusal(f"{backup.label} has no messages of {_names(queues)}. {self._instead(other, queues)}")
@@ -159,11 +170,25 @@ class _Chooser:
         ]
         rescue = max(reversed(incident), key=lambda rescue: rescue.messages)
         if rescue.backup is None:
-            other = self._instead(self._last_with_messages(queues), queues)
-            raise refusal(f"{_what_happened(rescue)}, and no backup that was found has those messages. {other}")
+            other = rescue.second_best or self._last_with_messages(queues)
+            if other is None:
+                raise refusal(f"{_what_happened(rescue)}, and no backup has any of its messages")
+            why = (
+                "the last backup before that could not save it"
+                if rescue.second_best
+                else "no backup that was found has those messages"
+            )
+            raise refusal(
+                f"{_what_happened(rescue)}, and {why}. {self._instead(other, queues)}\n"
+                "Those may have been consumed long ago"
+            )
         lines = [f"{_what_happened(rescue)}. This is the last backup from before that."]
         if rescue.loss and (later := (rescue.loss.messages or 0) - rescue.messages) > 0:
             lines.append(f"note: at least {later:,} of those messages came after it, and cannot be restored")
+        if rescue.doubtful:
+            lines.append(f"note: up to {rescue.doubtful:,} of its messages may have been consumed, and come again")
+        unsaved = [other for other in incident if other.backup is None]
+        lines += [f"note: {_what_happened(other)}, which cannot be restored" for other in unsaved[-NOTES_MAX:]]
         return BackupOffer(rescue.backup, tuple(lines))
 
     def _last_with_messages(self, queues: Collection[QueueName], until: datetime | None = None) -> Candidate | None:
@@ -185,6 +210,8 @@ def _what_happened(rescue: Rescue) -> str:
     when = in_both_zones(datetime.fromtimestamp(rescue.at, UTC))
     if (loss := rescue.loss) is None:
         return f"{queue} had lost most of its {rescue.messages:,} messages by {when}"
+    if not loss.node:
+        return f"{queue} had disappeared by {when}"
     verb = "purged" if loss.kind is LossKind.PURGE else "deleted"
     who = f" by {printable(loss.account, 80)}" if loss.account else ""
     return f"{queue} was {verb}{who} at {when}{'' if loss.messages is None else f', with {loss.messages:,} messages'}"

@@ -1,129 +1,246 @@
-"""Finds the last backup that has the messages which a queue has lost to a purge or a deletion. Pure.
+"""Finds the backup that has the messages which a queue has lost to a purge or a deletion. Pure.
 
-Counts alone cannot tell a purge from consumers that have caught up, so this relies on the losses that the brokers have
-recorded. Only for a time that no record covers does a queue that has shrunk by more than half count as a loss.
+That is the *witness*, the last backup before the loss, or none. If the witness lacks the queue's messages, those of an
+older backup may long have been consumed. Files and points are kept and chosen by this one rule.
+
+No clock tells which backup came before a loss. If both are of the same queue, by the ids of its replicas, their indexes
+in its log do. Otherwise a backup came before a loss unless it knew of it, since it asks the brokers after its cut.
+Only one that could not ask, such as a point of an earlier release, is placed by its time.
+
+Counts alone cannot tell a purge from consumers that have caught up. Only for a time that no record covers does a queue
+that has shrunk by more than half count as a loss.
 """
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime
+from functools import cached_property
 from itertools import pairwise
-from typing import Any, Self
+from typing import Self
 
 from rmqcluster.backups.model.batches import SavedQueue
 from rmqcluster.backups.model.contents import QueueName
-from rmqcluster.cluster.core.queues.purges import LossKind, QueueLoss
+from rmqcluster.backups.model.losses import LossRecord, Witness
+from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 
 KEPT_SECONDS = 14 * 24 * 3600  # how long a loss is remembered
 LOSSES_MAX = 1000
-# A backup that began this shortly before a loss may have read the queue after it. This also allows for unequal clocks.
-OVERLAP_SECONDS = 30
 
 
-@dataclass(frozen=True, slots=True)
-class LossRecord:
-    """The purges and deletions that were known at some moment."""
-
-    losses: tuple[QueueLoss, ...] = ()
-    since: float = math.inf  # the Unix time from which it lacks none
-
-    def continuing(self, earlier: "Candidate", now: datetime) -> "LossRecord":
-        """Return this record together with that of an earlier backup. The brokers remember only a day."""
-        recent = {loss for loss in earlier.record.losses if now.timestamp() - loss.at < KEPT_SECONDS}
-        largest = sorted(recent.union(self.losses), key=lambda loss: -(loss.messages or math.inf))[:LOSSES_MAX]
-        since = min(self.since, earlier.record.since) if self.since <= earlier.at.timestamp() else self.since
-        return LossRecord(tuple(largest), since)
-
-    def as_json(self) -> dict[str, Any]:
-        return {"losses": list(map(asdict, self.losses)), "since": None if self.since == math.inf else self.since}
-
-    @classmethod
-    def from_json(cls, value: Any) -> Self:
-        """Raises KeyError, TypeError or ValueError if the parsed JSON has an unexpected shape."""
-        losses = (
-            QueueLoss(
-                id=str(row["id"]),
-                kind=LossKind(row["kind"]),
-                at=float(row["at"]),
-                vhost=str(row["vhost"]),
-                queue=str(row["queue"]),
-                messages=None if row["messages"] is None else int(row["messages"]),
-                account=str(row["account"]),
-                node=str(row["node"]),
-            )
-            for row in value["losses"]
-        )
-        return cls(tuple(losses), math.inf if value["since"] is None else float(value["since"]))
-
-
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(frozen=True, eq=False)
 class Candidate:
-    """A backup file, a restore point or the running cluster, reduced to its numbers of messages."""
+    """A backup file, a restore point or the running cluster, reduced to its index of messages."""
 
     at: datetime
     cluster_id: str
-    # A count is None if the queue's messages were not read, and the whole field is None if no queue's were.
-    counts: Mapping[QueueName, int | None] | None
+    queues: Mapping[QueueName, SavedQueue] | None  # None if no queue's messages were read
     record: LossRecord = field(default_factory=LossRecord)
     label: str = ""  # its name in a sentence
     argument: str = ""  # what names it after `restore` on a command line
+    series: object = None  # Backups with the same one, such as the points of one host, are numbered in their order.
+    is_watched: bool = False  # It has asked the brokers for their losses.
+
+    @classmethod
+    def of(cls, at: datetime, cluster_id: str, index: Sequence[SavedQueue] | None, record: LossRecord) -> Self:
+        queues = None if index is None else {queue.key: queue for queue in index}
+        return cls(at, cluster_id, queues, record, is_watched=record.is_known)
+
+    @property
+    def stamp(self) -> float:
+        return self.at.timestamp()
+
+    @cached_property
+    def loss_ids(self) -> frozenset[str]:
+        return frozenset(loss.id for loss in self.record.losses)
 
     def count(self, queue: QueueName) -> int | None:
         """Return the queue's number of messages, which is 0 if there was no such queue, or None if it is unknown."""
-        return None if self.counts is None else self.counts.get(queue, 0)
+        if self.queues is None:
+            return None
+        saved = self.queues.get(queue)
+        return 0 if saved is None else saved.messages if saved.is_saved else None
 
 
 @dataclass(frozen=True, slots=True)
 class Rescue:
-    """A loss of messages, and the last backup that has them."""
+    """A loss of messages, and the backup that has them."""
 
     queue: QueueName
     at: float
-    backup: Candidate | None  # None if all of them had arrived after the last backup
-    loss: QueueLoss | None  # None if only the counts suggest it
+    backup: Candidate | None  # None if the witness has none of them, or has expired
+    loss: PlacedLoss | None  # None if only the counts suggest it
+    witness: Candidate | None = None
+    second_best: Candidate | None = None  # the last backup to have read the queue, if the witness could not
 
     @property
     def messages(self) -> int:
         return (self.backup and self.backup.count(self.queue)) or 0
 
+    @property
+    def to_keep(self) -> Candidate | None:
+        return self.backup or self.second_best
 
-def saved_counts(index: Sequence[SavedQueue] | None) -> dict[QueueName, int | None] | None:
-    """Return `Candidate.counts` for a backup with this index."""
-    return None if index is None else {queue.key: queue.messages if queue.is_saved else None for queue in index}
+    @property
+    def doubtful(self) -> int:
+        """At most how many of the backup's messages this loss has not removed, since consumers had got them."""
+        listed_at = _listed_at(self.backup, self.loss) if self.backup and self.loss else None
+        if self.loss is None or self.loss.index is None or listed_at is None:
+            return self.messages
+        later_entries = self.loss.index - listed_at - 1  # Each of them may have been a new message.
+        return max(0, self.messages - max(0, (self.loss.messages or 0) - later_entries))
 
 
 def find(backups: Sequence[Candidate], present: Candidate) -> list[Rescue]:
-    """Return a rescue for each loss up to `present`, the earliest first. `backups` must have the oldest first."""
-    losses = {loss.id: loss for candidate in (*backups, present) for loss in candidate.record.losses}.values()
-    recorded = [Rescue((loss.vhost, loss.queue), loss.at, _last_before(loss, backups), loss) for loss in losses]
-    explained = {(rescue.queue, rescue.backup) for rescue in recorded}
+    """Return a rescue for each loss up to `present`, the earliest first.
+
+    `backups` must have the oldest first, and be of the same cluster as `present`.
+    """
+    knowing = (*backups, present)
+    losses = {loss.id: loss for candidate in knowing for loss in candidate.record.losses}.values()
+    recorded = _each_message_once([_rescue(loss, backups, knowing) for loss in losses])
+    explained = {(rescue.queue, rescue.witness) for rescue in recorded}
     suspected = [rescue for rescue in _suspected(backups, present) if (rescue.queue, rescue.backup) not in explained]
     return sorted([*recorded, *suspected], key=lambda rescue: rescue.at)
 
 
-def _last_before(loss: QueueLoss, backups: Sequence[Candidate]) -> Candidate | None:
-    """Return the last backup that has read the queue before this loss, or None if the queue was empty then."""
+def record_for(
+    new: Candidate, earlier: LossRecord, backups: Sequence[Candidate], stamps: Collection[float]
+) -> LossRecord:
+    """Return the record that a new backup is to carry. `new.record` is what the brokers have said after its cut.
+
+    `earlier` is the previous backup's record, and witnesses are sought among `backups`. `stamps` are those of all
+    backups that exist. A loss that came after the cut is left to the next backup.
+    """
+    fresh = [loss for loss in unsettled(new.record, earlier) if not _is_before(new, loss)]
+    witnesses = dict(earlier.witnesses)
+    for loss in fresh:
+        witness = _last_before(loss, backups)
+        witnesses[loss.id] = Witness(witness.stamp, _listed_at(witness, loss)) if witness else Witness(None)
+    # A loss stays as long as its witness, so that a clock which has jumped ahead forgets none that can be undone.
+    losses = {
+        loss.id: loss
+        for loss in earlier.losses
+        if new.stamp - loss.at < KEPT_SECONDS or (loss.id in witnesses and witnesses[loss.id].stamp in stamps)
+    }
+    losses |= {loss.id: loss for loss in fresh}
+    largest = {loss.id for loss in sorted(losses.values(), key=lambda loss: -(loss.messages or math.inf))[:LOSSES_MAX]}
+    since = new.record.since
+    return LossRecord(
+        tuple(loss for loss in losses.values() if loss.id in largest),
+        min(since, earlier.since) if backups and since <= backups[-1].stamp else since,
+        {loss_id: witness for loss_id, witness in witnesses.items() if loss_id in largest},
+    )
+
+
+def unsettled(known: LossRecord, earlier: LossRecord) -> list[PlacedLoss]:
+    """Return those of the `known` losses whose witness the `earlier` record has not written down."""
+    return [loss for loss in known.losses if loss.id not in earlier.witnesses]
+
+
+def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Candidate]) -> Rescue:
     queue = (loss.vhost, loss.queue)
-    earlier = [backup for backup in backups if backup.at.timestamp() <= loss.at and backup.count(queue) is not None]
-    counts = [backup.count(queue) or 0 for backup in earlier]
-    for position in reversed(range(len(earlier))):
-        backup = earlier[position]
-        may_overlap = loss.at - backup.at.timestamp() < OVERLAP_SECONDS or loss in backup.record.losses
-        before = max(counts[max(0, position - 2) : position], default=0)
-        if not (may_overlap and counts[position] < min(before, loss.messages or before) / 2):
-            return backup if counts[position] else None
-    return None
+    written = {each.series: each.record.witnesses[loss.id] for each in knowing if loss.id in each.record.witnesses}
+    lasts = []
+    for series in dict.fromkeys(backup.series for backup in backups):
+        own = [backup for backup in backups if backup.series == series]
+        if series in written:
+            lasts += [backup for backup in own if backup.stamp == written[series].stamp][-1:]
+        elif last := _last_before(loss, own):
+            lasts.append(last)
+    witness = _latest(loss, [backup for backup in backups if backup in lasts])
+    stamps = {backup.stamp for backup in backups}
+    expired = [each.listed_at for each in written.values() if each.stamp is not None and each.stamp not in stamps]
+    listed_at = witness and _listed_at(witness, loss)
+    if witness is None or any(other is None or listed_at is None or other > listed_at for other in expired):
+        return Rescue(queue, loss.at, None, loss)
+    having_read = (backup for backup in backups[backups.index(witness) :: -1] if backup.count(queue) is not None)
+    reader = next(having_read, None)
+    if reader is None or not reader.count(queue) or _is_same_queue(reader, loss) is False:
+        return Rescue(queue, loss.at, None, loss, witness)
+    if reader is not witness:
+        return Rescue(queue, loss.at, None, loss, witness, second_best=reader)
+    return Rescue(queue, loss.at, witness, loss, witness)
+
+
+def _latest(loss: PlacedLoss, lasts: Sequence[Candidate]) -> Candidate | None:
+    """Return the latest of several series' last backups. They are in the order of their hosts' clocks."""
+    if lasts and _listed_at(lasts[-1], loss) is not None:
+        return max(reversed(lasts), key=lambda backup: _listed_at(backup, loss) or 0)
+    return lasts[-1] if lasts else None
+
+
+def _last_before(loss: PlacedLoss, series: Sequence[Candidate]) -> Candidate | None:
+    last = None
+    is_past = False
+    for backup in series:
+        is_before = _is_before(backup, loss)
+        is_past = (is_past or loss.id in backup.loss_ids) if is_before is None else not is_before
+        if not is_past and (is_before or backup.is_watched or backup.stamp < loss.at):
+            last = backup
+    return last
+
+
+def _is_before(backup: Candidate, loss: PlacedLoss) -> bool | None:
+    """Tell whether the backup has read the queue before this loss. Return None if the queue's log does not show it."""
+    if not _is_same_queue(backup, loss):
+        return None
+    saved = _saved(backup, loss)
+    if loss.kind is LossKind.DELETION and saved and not saved.omission:
+        return True
+    if (listed_at := _listed_at(backup, loss)) is None:
+        return None
+    return True if loss.kind is LossKind.DELETION else None if loss.index is None else listed_at < loss.index
+
+
+def _saved(backup: Candidate, loss: PlacedLoss) -> SavedQueue | None:
+    return (backup.queues or {}).get((loss.vhost, loss.queue))
+
+
+def _is_same_queue(backup: Candidate, loss: PlacedLoss) -> bool | None:
+    saved = _saved(backup, loss)
+    return not set(saved.replicas).isdisjoint(loss.replicas) if saved and saved.replicas and loss.replicas else None
+
+
+def _listed_at(backup: Candidate, loss: PlacedLoss) -> int | None:
+    saved = _saved(backup, loss)
+    return saved.listed_at if saved and _is_same_queue(backup, loss) else None
+
+
+def _each_message_once(found: Sequence[Rescue]) -> list[Rescue]:
+    """Of several losses after one backup, leave it to the first. The others have removed messages that came later.
+
+    A disappearance is dropped if a broker has reported that deletion after all.
+    """
+
+    def order(rescue: Rescue) -> tuple[bool, bool, float, float]:
+        loss = rescue.loss
+        assert loss is not None
+        return not loss.node, loss.kind is LossKind.DELETION, loss.index or 0, loss.at
+
+    deleted: set[tuple[QueueName, int]] = set()
+    taken: set[tuple[QueueName, Candidate | None]] = set()
+    result = []
+    for rescue in sorted(found, key=order):
+        assert rescue.loss is not None
+        if rescue.loss.kind is LossKind.DELETION:
+            replicas = {(rescue.queue, replica) for replica in rescue.loss.replicas}
+            if not deleted.isdisjoint(replicas):
+                continue
+            deleted |= replicas
+        result.append(replace(rescue, backup=None) if (rescue.queue, rescue.backup) in taken else rescue)
+        taken.add((rescue.queue, rescue.backup))
+    return result
 
 
 def _suspected(backups: Sequence[Candidate], present: Candidate) -> Iterator[Rescue]:
     """Yield the steep drops at times for which there is no record of losses."""
-    for queue in {queue for backup in backups for queue, count in (backup.counts or {}).items() if count}:
+    for queue in {queue for backup in backups for queue in backup.queues or () if backup.count(queue)}:
         known = [(backup, count) for backup in (*backups, present) if (count := backup.count(queue)) is not None]
         drops = [
-            (before - after, Rescue(queue, later.at.timestamp(), earlier, None))
+            (before - after, Rescue(queue, later.stamp, earlier, None, earlier))
             for (earlier, before), (later, after) in pairwise(known)
-            if after < before / 2 and min(later.record.since, present.record.since) > earlier.at.timestamp()
+            if after < before / 2 and min(later.record.since, present.record.since) > earlier.stamp
         ]
         # Beside a large drop, the small ones are the queue's ordinary ebb and flow.
         largest = max((size for size, _ in drops), default=0)

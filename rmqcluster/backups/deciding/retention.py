@@ -11,7 +11,7 @@ bounded even if an application purges every day.
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
 from itertools import islice
@@ -19,9 +19,10 @@ from pathlib import Path
 from typing import Protocol
 
 from rmqcluster.backups.deciding import rescues
-from rmqcluster.backups.deciding.rescues import Candidate, LossRecord, Rescue
+from rmqcluster.backups.deciding.rescues import Candidate, Rescue
 from rmqcluster.backups.model.batches import SavedQueue
 from rmqcluster.backups.model.contents import COUNTED, Inventory, QueueName, Row
+from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.summary import RowCount
 from rmqcluster.base.commands import shell_word
 from rmqcluster.broker.definitions import rows, wanted_rows
@@ -59,10 +60,10 @@ class BackupGeneration:
 
     @cached_property
     def candidate(self) -> Candidate:
-        counts = rescues.saved_counts(self.index)
         name = str(self.path)
         argument = shell_word(f"./{name}" if name.startswith("-") else name)
-        return Candidate(self.at, self.cluster_id, counts, self.loss_record, name, argument)
+        unnamed = Candidate.of(self.at, self.cluster_id, self.index, self.loss_record)
+        return replace(unnamed, label=name, argument=argument)
 
     @property
     def messages(self) -> int:
@@ -104,7 +105,7 @@ def _before_losses(new: BackupGeneration, earlier: Sequence[BackupGeneration], k
     Recorded losses come before suspected ones. Then each queue's largest comes first, so that a queue which is purged
     every day does not crowd out the others.
     """
-    numbers = {generation.candidate: generation.number for generation in reversed(earlier)}
+    numbers = {each.candidate: each.number for each in reversed(earlier) if each.index is not None}
     seen: Counter[QueueName] = Counter()
 
     def rank(rescue: Rescue) -> tuple[bool, int]:
@@ -114,11 +115,11 @@ def _before_losses(new: BackupGeneration, earlier: Sequence[BackupGeneration], k
     def is_recent(rescue: Rescue) -> bool:
         # The running number counts too, so that a clock which has jumped ahead deletes nothing at once.
         is_young = new.at.timestamp() - rescue.at < rescues.KEPT_SECONDS
-        return rescue.backup is not None and (is_young or new.number - numbers[rescue.backup] <= 2 * keep)
+        return rescue.to_keep is not None and (is_young or new.number - numbers[rescue.to_keep] <= 2 * keep)
 
     recent = filter(is_recent, rescues.find(list(numbers), new.candidate))
     largest_first = sorted(recent, key=lambda rescue: (-rescue.messages, -rescue.at))
-    return list(dict.fromkeys(rescue.backup for rescue in sorted(largest_first, key=rank) if rescue.backup))[:keep]
+    return list(dict.fromkeys(filter(None, (rescue.to_keep for rescue in sorted(largest_first, key=rank)))))[:keep]
 
 
 def covers(later: BackupGeneration, earlier: BackupGeneration) -> bool:

@@ -1,9 +1,9 @@
 """Decides whether a point may be written, what it lacks, and which earlier points must stay because of it. Pure."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
-from typing import NamedTuple
+from datetime import datetime
 
+from rmqcluster.backups.deciding.rescues import Candidate, Rescue
 from rmqcluster.backups.model.batches import Omission, SavedQueue
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, QueueName, is_unfinished
 from rmqcluster.backups.model.exported import Exported
@@ -12,24 +12,16 @@ from rmqcluster.backups.model.summary import Pin, PointSummary
 from rmqcluster.base.text import listed, printable
 from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.cluster.core.points import Gap, GapKind, Obstacle, ObstacleKind
-from rmqcluster.cluster.core.queues.purges import QueueLoss
+from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 
 DETAIL_CHARACTERS = 240
 NAMES_SHOWN = 3
-# How many points before a loss are searched for its messages. The clocks of two hosts differ, and a cut takes time.
+# A loss is nearly always reported within this many points. Only if it was not are all points searched.
 SEARCHED_POINTS = 4
 # A point would have these queues' messages if it could. NOT_CHOSEN stands for too large for the local volume.
 UNSAVED = (Omission.FAILED, Omission.NOT_CHOSEN)
 History = Mapping[int, Sequence[SavedQueue]]  # what each of some points has of some queues
-
-
-class Mishap(NamedTuple):
-    """A queue has lost its messages, or may have."""
-
-    queue: QueueName
-    what: str  # such as "purge"
-    at: datetime | None = None  # None if it is only known to be later than the last point
 
 
 def obstacle(inventory: Inventory, points: Sequence[PointSummary] = ()) -> Obstacle | None:
@@ -85,44 +77,40 @@ def definition_gaps(exported: Exported, undefined: Collection[QueueName]) -> Ite
         yield Gap(GapKind.DEFINITIONS, detail(listed(tuple(names), NAMES_SHOWN)))
 
 
-def mishaps(losses: Iterable[QueueLoss], before: Iterable[HeldQueue], now: Iterable[HeldQueue]) -> list[Mishap]:
-    """Return the reported losses, and each other queue that had messages and is gone or was declared again."""
-    found = [Mishap((loss.vhost, loss.queue), loss.kind.value, datetime.fromtimestamp(loss.at, UTC)) for loss in losses]
-    reported = {mishap.queue for mishap in found}
+def disappearances(
+    losses: Iterable[PlacedLoss], before: Iterable[HeldQueue], now: Iterable[HeldQueue], at: datetime
+) -> Iterator[PlacedLoss]:
+    """Yield a loss for each queue that had messages, and is gone or declared again without one of these `losses`."""
+    deleted = {(loss.vhost, loss.queue) for loss in losses if loss.kind is LossKind.DELETION}
     present = {queue.key: queue for queue in now}
-    for old in before:
+    for number, old in enumerate(before):
         new = present.get(old.key)
         is_gone = new is None or new.saved.type != old.saved.type or _is_other_incarnation(old, new)
-        if is_gone and old.key not in reported and (old.saved.messages or old.saved.omission in UNSAVED):
-            found.append(Mishap(old.key, "disappearance"))
-    return found
+        if is_gone and old.key not in deleted and (old.saved.messages or old.saved.omission in UNSAVED):
+            facts = (LossKind.DELETION, at.timestamp(), *old.key, old.saved.messages or None)
+            yield PlacedLoss(f"{at.timestamp()} {number}", *facts, account="", node="", replicas=old.replicas)
 
 
 def _is_other_incarnation(old: HeldQueue, new: HeldQueue) -> bool:
     return bool(old.replicas and new.replicas) and set(old.replicas).isdisjoint(new.replicas)
 
 
-def candidates(points: Sequence[PointSummary], before: datetime | None = None) -> list[PointSummary]:
-    """Return the points among which is the last that has something, up to a time or else of all. The oldest is first.
+def candidates(points: Sequence[PointSummary]) -> list[PointSummary]:
+    """Return the points among which is the last that has something. The oldest is first.
 
     Each point keeps the last ones that have what it lacks, so the search need not go further back.
     """
-    recent = [point for point in points if before is None or point.at <= before][-SEARCHED_POINTS:]
-    numbers = {number for point in recent for number in (point.number, *point.kept)}
+    numbers = {number for point in points[-SEARCHED_POINTS:] for number in (point.number, *point.kept)}
     return [point for point in points if point.number in numbers]
 
 
-def pins(mishap: Mishap, points: Sequence[PointSummary], history: History) -> Iterator[Pin]:
-    """Yield a pin for the last point with messages of that queue.
-
-    The loss may have struck during that point's cut. So the point before it is pinned too, if it has far more.
-    """
-    most = 0
-    for point in reversed(candidates(points, mishap.at)):
-        messages = sum(queue.messages for queue in history.get(point.number, ()) if queue.key == mishap.queue)
-        if messages > 2 * most:
-            most = messages
-            yield Pin(point.number, f"before the {mishap.what} of {printable(mishap.queue[1], 80)}", messages)
+def pins(found: Iterable[Rescue], numbers: Mapping[Candidate, int]) -> Iterator[Pin]:
+    """Yield a pin for the point that each recorded loss needs."""
+    for rescue in found:
+        if rescue.loss and (point := rescue.to_keep):
+            what = rescue.loss.kind.value if rescue.loss.node else "disappearance"
+            reason = f"before the {what} of {printable(rescue.queue[1], 80)}"
+            yield Pin(numbers[point], reason, point.count(rescue.queue) or 0)
 
 
 def kept(

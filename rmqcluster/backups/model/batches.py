@@ -43,6 +43,9 @@ class SavedQueue:
     problem: str = ""  # why it has FAILED
     stored_offsets: Mapping[str, int] = field(default_factory=dict)  # of a stream's consumers, by their names
     has_consumers: bool | None = None  # None unless a quorum queue has said
+    # These put it in order with a `PlacedLoss`. They are empty if the queue was not read, or by an earlier release.
+    replicas: tuple[int, ...] = field(default=(), compare=False)
+    listed_at: int | None = field(default=None, compare=False)  # the index that a quorum queue's log had reached
 
     @property
     def key(self) -> QueueName:
@@ -54,7 +57,10 @@ class SavedQueue:
         return bool(self.messages) or self.omission is None
 
     def as_json(self) -> dict[str, Any]:
-        return {name: getattr(self, name) for name in self.__dataclass_fields__}  # `asdict` takes ten times as long
+        row = {name: getattr(self, name) for name in self.__dataclass_fields__}  # `asdict` takes ten times as long
+        if not self.replicas:
+            del row["replicas"], row["listed_at"]
+        return row
 
     @classmethod
     def from_json(cls, row: Any) -> Self:
@@ -62,6 +68,7 @@ class SavedQueue:
         # The files of 0.18.2 have neither of these.
         offsets = typed(typed(row, dict).get("stored_offsets", {}), dict)
         has_consumers = row.get("has_consumers")
+        listed_at = row.get("listed_at")
         return cls(
             vhost=typed(row["vhost"], str),
             name=typed(row["name"], str),
@@ -73,6 +80,8 @@ class SavedQueue:
             problem=typed(row["problem"], str),
             stored_offsets={name: typed(offset, int) for name, offset in offsets.items()},
             has_consumers=None if has_consumers is None else typed(has_consumers, bool),
+            replicas=tuple(typed(replica, int) for replica in row.get("replicas", ())),
+            listed_at=None if listed_at is None else typed(listed_at, int),
         )
 
 

@@ -82,6 +82,12 @@ class Inventory:
         return str(self.parameter(PARAMETER).get("cluster_id", ""))
 
     @property
+    def own_ids(self) -> tuple[str, ...]:
+        """The cluster's id, and the one that it had before a `recover`."""
+        former_id = self.parameter(PARAMETER).get("former_id")
+        return (self.cluster_id, former_id) if former_id and isinstance(former_id, str) else (self.cluster_id,)
+
+    @property
     def cluster_name(self) -> str:
         """RabbitMQ's name for the cluster, or "" if none is set."""
         names = (row.get("value") for row in self.rows("global_parameters") if row.get("name") == CLUSTER_NAME)

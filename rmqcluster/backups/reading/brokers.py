@@ -13,9 +13,9 @@ from typing import Any
 
 from rmqcluster.access.broker_choice import evaluate_instead, evaluator, first_known, members_cookie
 from rmqcluster.access.session import Session
-from rmqcluster.backups.deciding.rescues import LossRecord
 from rmqcluster.backups.model import exact
 from rmqcluster.backups.model.contents import Row
+from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.rings import IN_TURN
 from rmqcluster.base.config.settings import Settings
 from rmqcluster.base.retry import Retry

@@ -40,7 +40,8 @@ def without_small_tail(held: HeldQueue) -> HeldQueue:
 
 def failed(held: HeldQueue, problem: str) -> HeldQueue:
     """Return the queue as one that could not be read this time."""
-    return replace(held, saved=replace(held.saved, omission=Omission.FAILED, left_out=None, problem=problem))
+    saved = replace(held.saved, omission=Omission.FAILED, left_out=None, problem=problem, listed_at=None)
+    return replace(held, saved=saved)
 
 
 class QueueReading:
@@ -117,7 +118,8 @@ class QueueReading:
             read_to=max([self._known.read_to, *reached]),
         )
         held = self._stream(held, listing) if held.saved.type == "stream" else self._quorum(held, listing, store)
-        return replace(held, saved=self._described(held))
+        listed_at = None if held.saved.type == "stream" else listing.get("read_to", held.read_to)
+        return replace(held, saved=replace(self._described(held), replicas=held.replicas, listed_at=listed_at))
 
     def _stream(self, held: HeldQueue, listing: Facts) -> HeldQueue:
         head = listing["head"]

@@ -2,11 +2,11 @@
 
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
-from rmqcluster.backups.deciding import choosing, rescues, retention
-from rmqcluster.backups.deciding.rescues import Candidate, LossRecord
+from rmqcluster.backups.deciding import choosing, retention
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.restoring import point_reports, sources
@@ -70,17 +70,16 @@ def _losses(earlier: ListedPoint, later: ListedPoint, only: str | None) -> Itera
 def for_queues(site: BackupSite, found: PointList, wanted: WantedTime | None, choice: QueueChoice) -> RestoreSource:
     """Open the point from which these queues get their messages back. See `choosing.for_queues`."""
     points = _all(found)
-    queues = found.queues(choice, needs_vhost=True)
     present = sources.present(site, points[-1].at)
+    listed = found.candidates(choice, site.contents().own_ids)
     candidates = {}
     for previous, point in zip([None, *points], points, strict=False):
-        # The brokers remember a loss for a day. After that, a pin shows that there was one, but not in which queue.
-        may_follow_loss = (previous and previous.pin) or present.record.since == math.inf
-        record = LossRecord() if may_follow_loss else LossRecord(since=-math.inf)
-        counts = rescues.saved_counts(queues.get(point))
-        candidates[Candidate(point.at, point.summary.cluster_id, counts, record, point.label, f"--at {point.time}")] = (
-            point
-        )
+        candidate = replace(listed[point], label=point.label, argument=f"--at {point.time}")
+        # Where points have no record of losses, a pin shows that there was one, but not in which queue.
+        follows_pin = previous is not None and previous.pin and not listed[previous].is_watched
+        if follows_pin or not (candidate.is_watched or present.record.is_known):
+            candidate = replace(candidate, record=replace(candidate.record, since=math.inf))
+        candidates[candidate] = point
     offer = sources.offer_for(site, list(candidates), present, choice, wanted and wanted.moment)
     return _opened(candidates[offer.backup], wanted, offer.lines, offer)
 

@@ -12,6 +12,7 @@ from rmqcluster.backups.deciding import choosing
 from rmqcluster.backups.deciding.choosing import BackupOffer, Refill
 from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.model.backup import Backup
+from rmqcluster.backups.model.batches import Omission, SavedQueue
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, QueueName
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading.site import BackupSite
@@ -85,14 +86,19 @@ def present(site: BackupSite, last_backup_at: datetime) -> Candidate:
     if cluster.record.since <= last_backup_at.timestamp():
         return cluster
     # Only the counts can show a loss since the last backup.
-    return replace(cluster, counts={key: live.messages for key, live in site.survey(running.version).queues.items()})
+    live = site.survey(running.version).queues
+    queues = {key: SavedQueue(*key, queue.type, queue.messages or 0) for key, queue in live.items()}
+    silent = {key: replace(queues[key], omission=Omission.FAILED) for key in live if live[key].messages is None}
+    return replace(cluster, queues=queues | silent)
 
 
 def offer_for(
     site: BackupSite, backups: Sequence[Candidate], now: Candidate, choice: QueueChoice, until: datetime | None = None
 ) -> BackupOffer:
     """Choose the backup for these queues, minding the losses that are undone. See `choosing.for_queues`."""
-    return choosing.for_queues(backups, now, choice, until, _refills(site.contents().parameter(BACKUP_PARAMETER)))
+    running = site.contents()
+    refills = _refills(running.parameter(BACKUP_PARAMETER))
+    return choosing.for_queues(backups, now, choice, until, refills, running.own_ids)
 
 
 def record_refill(site: BackupSite, offer: BackupOffer) -> None:

@@ -1,6 +1,6 @@
 """Makes one restore point after the other, from the definitions, a cut, the task database and the sealed directory."""
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -17,17 +17,15 @@ from rmqcluster.backups.model.summary import Pin, PointSummary
 from rmqcluster.backups.reading.connection import Brokers
 from rmqcluster.backups.reading.cut import cut
 from rmqcluster.backups.reading.definitions import DefinitionsCache
-from rmqcluster.backups.service import extras
+from rmqcluster.backups.service import extras, protection
 from rmqcluster.backups.service.access import BrokerAccess
 from rmqcluster.backups.service.settings import BackupServiceSettings
 from rmqcluster.backups.storing.points.draft import Draft
 from rmqcluster.backups.storing.points.point import PointContents
-from rmqcluster.backups.storing.points.repository import PointListing
 from rmqcluster.backups.storing.points.writer import Expired, PointWriter
 from rmqcluster.broker.node.purge_detector import known_losses
 from rmqcluster.cluster.core.points import Obstacle
 from rmqcluster.cluster.core.queues.helpers import PREFIX as HELPER_PREFIX
-from rmqcluster.cluster.core.queues.purges import QueueLoss
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 from rmqcluster.destinations.destination import DirectoryDestination
 from rmqcluster.destinations.disk_reserve import DiskSpace
@@ -61,7 +59,6 @@ class PointMaker:
         self._storage = open_storage(settings.destination, lambda: self._disks)
         self._writer = PointWriter(self._storage, settings.key, settings.local_limit_bytes)
         self._definitions = DefinitionsCache()
-        self._handled_losses: set[str] | None = None  # their ids; None before the first point
         self._may_expire = False
 
     def close(self) -> None:
@@ -78,17 +75,21 @@ class PointMaker:
         _require_leave(before.inventory, listing.points)
         self._may_expire = True
         estimates = self._estimates(brokers, before.inventory)
-        losses = known_losses(brokers.evaluate) or []
         draft = self._writer.begin(listing)
         try:
             contents, held = self._read(brokers, draft, before, listing.points, draft.too_large(estimates))
-            pins, kept = self._protection(draft, contents, held, self._unhandled(losses, listing.points), listing)
+            known = known_losses(brokers.evaluate)
+            repository, previous = self._writer.repository, draft.previous.queues if draft.previous else ()
+            record, pins = protection.settle_losses(repository, listing, contents, previous, known or ())
+            if known is not None or pins:
+                contents = replace(contents, loss_record=record)
+            unsaved = {queue.key for queue in held if queue.saved.omission in rules.UNSAVED}
+            kept = protection.kept_points(repository, listing, contents, unsaved)
             confirm_turn()
             summary = draft.commit(contents, self._settings.every_seconds, pins, kept)
         except Obstructed:
             self._may_expire = False
             raise
-        self._handled_losses = {loss.id for loss in losses}
         return Made(summary, pins)
 
     def expire(self) -> Expired | None:
@@ -148,37 +149,6 @@ class PointMaker:
             for key, queue in survey.queues.items()
             if queue.type in READABLE_TYPES
         }
-
-    def _unhandled(self, losses: Sequence[QueueLoss], points: Sequence[PointSummary]) -> list[QueueLoss]:
-        """Return the losses that have no pin yet. A predecessor has handled those before its last few points."""
-        if self._handled_losses is not None:
-            return [loss for loss in losses if loss.id not in self._handled_losses]
-        recent = points[-rules.SEARCHED_POINTS :]
-        return [loss for loss in losses if recent and loss.at >= recent[0].at.timestamp()]
-
-    def _protection(
-        self,
-        draft: Draft,
-        contents: PointContents,
-        held: Sequence[HeldQueue],
-        losses: Sequence[QueueLoss],
-        listing: PointListing,
-    ) -> tuple[list[Pin], set[int]]:
-        """Return the new pins, and the earlier points that have what this one lacks."""
-        points = listing.points
-        mishaps = rules.mishaps(losses, draft.previous.queues if draft.previous else (), contents.queues)
-        unsaved = {queue.key for queue in held if queue.saved.omission in rules.UNSAVED}
-        times = {None, *(mishap.at for mishap in mishaps)}
-        numbers = {point.number for at in times for point in rules.candidates(points, at)}
-        history = self._history(unsaved | {mishap.queue for mishap in mishaps}, numbers, listing)
-        pins = [pin for mishap in mishaps for pin in rules.pins(mishap, points, history)]
-        return pins, rules.kept(contents.gaps, unsaved, points, history)
-
-    def _history(self, queues: Collection[QueueName], numbers: Collection[int], listing: PointListing) -> rules.History:
-        if not queues:
-            return {}
-        findings = {number: found for number, found in listing.findings.items() if number in numbers}
-        return self._writer.repository.queue_history(queues.__contains__, replace(listing, findings=findings))
 
 
 def _require_leave(inventory: Inventory, points: Sequence[PointSummary] = ()) -> None:

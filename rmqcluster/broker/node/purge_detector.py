@@ -5,11 +5,12 @@ brokers stop at once. Of more than 500, the largest of each queue and account ar
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import asdict
 from typing import Any
 
 from rmqcluster.broker.erlang import json_answer
 from rmqcluster.broker.erlang.modules import Modules
-from rmqcluster.cluster.core.queues.purges import LARGE_MESSAGES, LossKind, QueueLoss
+from rmqcluster.cluster.core.queues.purges import LARGE_MESSAGES, LossKind, PlacedLoss, QueueLoss
 
 LOADING_SECONDS = 90.0
 _MODULES = Modules("rmqcluster_purges")
@@ -19,13 +20,13 @@ _KNOWN_LOSSES = json_answer(
 )
 
 
-def known_losses(read_json: Callable[[str], Any]) -> list[QueueLoss] | None:
+def known_losses(read_json: Callable[[str], Any]) -> list[PlacedLoss] | None:
     """Return the losses that any broker knows of, oldest first, or None if no detector runs.
 
     `read_json` evaluates a `json_answer` expression in any one broker, which waits at most 2 s for the others.
     """
     answers = read_json(_KNOWN_LOSSES)
-    by_id = {row["id"]: _loss(row) for rows in answers for row in rows}
+    by_id = {row["id"]: _placed(row) for rows in answers for row in rows}
     return sorted(by_id.values(), key=lambda loss: loss.at) if answers else None
 
 
@@ -42,6 +43,10 @@ def losses_since(read_json: Callable[[str], Any], serial: int) -> tuple[list[Que
     """
     rows = read_json(json_answer(f"rmqcluster_purges:since({serial})"))
     return [_loss(row) for row in rows], rows[-1]["serial"] if rows else serial
+
+
+def _placed(row: Mapping[str, Any]) -> PlacedLoss:
+    return PlacedLoss(**asdict(_loss(row)), replicas=tuple(sorted(row.get("replicas", ()))), index=row.get("index"))
 
 
 def _loss(row: Mapping[str, Any]) -> QueueLoss:

@@ -38,12 +38,13 @@ class ShopWithPoints(Shop):
         monkeypatch.setattr(PlainHosts, "point_storages", lambda _: self.storages)
         monkeypatch.setattr(wanted_backup, "datetime", SimpleNamespace(now=lambda _: self.now))
 
-    def point(self, host=0, pins=(), gaps=(), seconds=60):
+    def point(self, host=0, pins=(), gaps=(), seconds=60, listed_at=None):
         """Make a point, and then let time pass."""
         rows = self.broker.definitions.get("queues", ())
         draft = self.writers[host].begin()
         backlog = {row["name"]: dict(map(self._indexed, self.messages.get(row["name"], ()))) for row in rows}
-        held = [replace(one, saved=replace(one.saved, vhost="/fog")) for one in points.cut(draft, backlog)]
+        place = {"vhost": "/fog", "replicas": (7,) if listed_at else (), "listed_at": listed_at}
+        held = [replace(one, saved=replace(one.saved, **place)) for one in points.cut(draft, backlog)]
         cluster_id = self.broker.row("global_parameters", "rmqcluster")["value"]["cluster_id"]
         inventory = Inventory(self.broker.definitions, {one.key: Replicated("quorum", NODES) for one in held})
         contents = replace(points.contents_of(held, self.now, cluster_id), inventory=inventory, gaps=gaps)
@@ -130,11 +131,11 @@ def test_a_later_deletion_of_the_few_new_messages_does_not_hide_the_purge(run, q
 
 @pytest.mark.parametrize("words", [(), ("--at", "09:31:01Z")])
 def test_a_point_that_began_just_before_the_purge_may_be_from_after_it(run, queues, words):
-    queues.point(seconds=61)
-    queues.purge("orders")
+    queues.point(seconds=61, listed_at=50)
+    queues.purge("orders", replicas=(7,), index=51)
     queues.publish("orders", 1)
     queues.wait(seconds=-1)
-    queues.point()
+    queues.point(listed_at=52)
 
     assert (run(*UNDO, *words)[0], queues.messages["orders"][1:]) == (0, ORDERS)
 

@@ -13,7 +13,7 @@ from rmqcluster.backups.service.loop import BackupService
 from rmqcluster.backups.service.settings import BackupServiceSettings
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.cluster.core.queues.purges import LossKind, QueueLoss
+from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.destinations.destination import DirectoryDestination
@@ -77,7 +77,7 @@ class World:
 
     def purge(self, name):
         loss = (LossKind.PURGE, self._unix_seconds(), "/", name, self.queues[name], "ada", "rabbit@a")
-        self.losses.append(QueueLoss(f"loss-{len(self.losses)}", *loss))
+        self.losses.append(PlacedLoss(f"loss-{len(self.losses)}", *loss))
         self.queues[name] = 0
 
     def definitions(self):

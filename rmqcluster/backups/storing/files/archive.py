@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import IO, Any
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile, ZipInfo
 
-from rmqcluster.backups.deciding.rescues import LossRecord
 from rmqcluster.backups.model.batches import Batch, SavedQueue, count_messages, parse_index, read_batches
 from rmqcluster.backups.model.blob import Sink
 from rmqcluster.backups.model.contents import Inventory, parse_contents
+from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.manifest import Dumped, Manifest
 from rmqcluster.backups.storing.files import envelope
 from rmqcluster.base.config.private_files import BACKUP_TRAILER
@@ -222,7 +222,7 @@ def write(
     *,
     key: BackupKey | None = None,
     sealed_directory: bytes | None = None,
-    loss_record: Callable[[], LossRecord] = LossRecord,
+    loss_record: Callable[[Sequence[SavedQueue]], LossRecord] = lambda _: LossRecord(),
 ) -> Sequence[SavedQueue] | None:
     """Write a backup, including its checksum, to `file`. Return the index of its messages, if it has one.
 
@@ -245,7 +245,7 @@ def write(
             with zip_file.open(ZipInfo(MESSAGES, manifest.at.timetuple()[:6]), "w", force_zip64=True) as member:
                 index = save_messages(member.write)
             zip_file.writestr(MESSAGE_INDEX, json.dumps([queue.as_json() for queue in index], indent=1))
-            zip_file.writestr(LOSSES, json.dumps(loss_record().as_json(), indent=1))
+            zip_file.writestr(LOSSES, json.dumps(loss_record(index).as_json(), indent=1))
     digest = _digest(file)
     file.seek(-_DIGITS, os.SEEK_END)
     file.write(digest)

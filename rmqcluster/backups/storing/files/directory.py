@@ -155,8 +155,8 @@ def _check_messages(latest: BackupGeneration, earlier: Sequence[BackupGeneration
             f"the newest backup, {latest.path}, lacks messages that {previous.path} has. You can restore the "
             "first, and then the second with --only messages"
         )
-    found = rescues.find([generation.candidate for generation in reversed(earlier)], latest.candidate)
-    before_losses = {rescue.backup for rescue in found if rescue.loss}
+    found = rescues.find([each.candidate for each in reversed(earlier) if each.index is not None], latest.candidate)
+    before_losses = {rescue.to_keep for rescue in found if rescue.loss}
     for generation in earlier:
         if generation.candidate in before_losses and retention.has_lost_most(generation.messages, latest.messages):
             raise _undecided(

@@ -12,6 +12,7 @@ from rmqcluster.backups.model.batches import Batch, SavedQueue, parse_index
 from rmqcluster.backups.model.blob import Blob
 from rmqcluster.backups.model.contents import Inventory, parse_contents
 from rmqcluster.backups.model.held import HeldQueue
+from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.manifest import Manifest
 from rmqcluster.backups.model.tasks import HeldTasks
 from rmqcluster.backups.storing.points import manifests
@@ -33,6 +34,7 @@ QUEUES = "queues"
 TASKS = "tasks"
 DIRECTORY = "directory"
 PACK_LIST = "packs"
+LOSSES = "losses"  # A point lacks it if an earlier release has made it, or no detector of losses has answered.
 READ_AHEAD_BYTES = 2 * PACK_BYTES
 
 
@@ -46,6 +48,7 @@ class PointContents:
     tasks: HeldTasks | None = None
     directory: bytes | None = None  # sealed
     gaps: Sequence[Gap] = ()
+    loss_record: LossRecord | None = None
 
     def blobs(self) -> list[Blob]:
         return [blob for queue in self.queues for blob in queue.blobs] + (self.tasks.blobs() if self.tasks else [])
@@ -53,7 +56,8 @@ class PointContents:
     def documents(self) -> dict[str, Any]:
         """Return every document except the list of packs."""
         rows = [queue.as_json() for queue in self.queues]
-        return {
+        losses = {} if self.loss_record is None else {LOSSES: self.loss_record.as_json()}
+        return losses | {
             DEFINITIONS: {"definitions": self.inventory.definitions, "queues": self.inventory.queue_rows()},
             INDEX: [row["saved"] for row in rows],
             QUEUES: rows,

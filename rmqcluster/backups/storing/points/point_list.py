@@ -1,10 +1,11 @@
 """Lists the restore points of all of a cluster's storages. With local volumes, each host has some of them."""
 
 import heapq
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.model.batches import SavedQueue
 from rmqcluster.backups.model.contents import QueueName
 from rmqcluster.backups.model.message_choice import QueueChoice
@@ -83,6 +84,15 @@ class PointList:
             for point in self.points
             if point.summary.manifest.messages_included and point.summary.number in histories[point.repository]
         }
+
+    def candidates(self, choice: QueueChoice, own_ids: Collection[str]) -> dict[ListedPoint, Candidate]:
+        """Return the points as `choosing.for_queues` needs them. Raises WrongArgument, as `queues` does."""
+        queues = self.queues(choice, needs_vhost=True)
+        found = {}
+        for repository, listing in self.listings.items():
+            history = {point.summary.number: saved for point, saved in queues.items() if point.repository is repository}
+            found[repository] = repository.candidates(listing, history, own_ids)
+        return {point: found[point.repository][point.summary.number] for point in self.points}
 
 
 def read(storages: Sequence[ReadableStorage], key: BackupKey) -> PointList:

@@ -1,16 +1,19 @@
 """Lists and opens the restore points in a storage. It never writes."""
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 
+from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.model.batches import SavedQueue, parse_index
 from rmqcluster.backups.model.contents import QueueName
+from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.summary import PointSummary
 from rmqcluster.backups.storing.points import manifests, objects
 from rmqcluster.backups.storing.points.manifests import PointManifest
 from rmqcluster.backups.storing.points.object_reader import ObjectReader
 from rmqcluster.backups.storing.points.objects import Damaged, ForeignRepository, NewerPointFormat
-from rmqcluster.backups.storing.points.point import INDEX, Point
+from rmqcluster.backups.storing.points.point import INDEX, LOSSES, Point
 from rmqcluster.base.parallel import in_parallel
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKey, Undecryptable
@@ -51,6 +54,12 @@ class PointListing:
     def highest_number(self) -> int:
         return max(self.findings, default=0)
 
+    def only(self, points: Iterable[PointSummary]) -> "PointListing":
+        return replace(self, findings={point.number: self.findings[point.number] for point in points})
+
+    def of_cluster(self, ids: Collection[str]) -> "PointListing":
+        return self.only(point for point in self.points if point.cluster_id in ids)
+
 
 class Repository:
     """The points in a storage. It reads each manifest only once, since those never change.
@@ -63,6 +72,7 @@ class Repository:
         self.key = key
         self.reader = ObjectReader(storage, key)
         self._known: dict[tuple[str, int], Finding] = {}  # by name and size
+        self._last_record = "", LossRecord()  # with its document's hash
 
     def __str__(self) -> str:
         return str(self.storage)
@@ -135,6 +145,34 @@ class Repository:
             for number, document in documents.items()
             if all(stored in fetched for stored in document.objects)
         }
+
+    def candidates(
+        self, listing: PointListing, history: Mapping[int, Sequence[SavedQueue]], own_ids: Collection[str]
+    ) -> dict[int, Candidate]:
+        """Return the points as `rescues.py` needs them, with the queues in `history`.
+
+        Only the newest point of the cluster with `own_ids` gets its record of losses, which stands for those of all.
+        """
+        own = listing.of_cluster(own_ids)
+        found = {}
+        for manifest in listing.manifests:
+            point = manifest.summary
+            index = history.get(point.number) if point.manifest.messages_included else None
+            record = self.loss_record(own) if point.number == own.highest_number else LossRecord()
+            candidate = Candidate.of(point.at, point.cluster_id, index, replace(record, since=0))
+            found[point.number] = replace(candidate, series=self, is_watched=LOSSES in manifest.documents)
+        return found
+
+    def loss_record(self, listing: PointListing) -> LossRecord:
+        """Return the record of losses of the newest point that has an intact one."""
+        for manifest in reversed(listing.manifests):
+            if (document := manifest.documents.get(LOSSES)) is not None:
+                with suppress(Damaged):
+                    if self._last_record[0] != document.sha256:
+                        record = LossRecord.from_json(parse_json(self.reader.text(document)))
+                        self._last_record = document.sha256, record
+                    return self._last_record[1]
+        return LossRecord()
 
     def _read(self, name: str) -> tuple[bool, Finding]:
         """Return whether a manifest exists, and what it is."""

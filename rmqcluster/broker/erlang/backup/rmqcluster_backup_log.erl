@@ -5,14 +5,7 @@
 
 answer_ms() -> 10000.
 
-%% Returns what Fun makes of the Ra server's role, its state, and the queue of commands that it has not logged yet.
-%% Fun runs in the server's process, so the state is not copied. The result comes back as an exception, which also makes
-%% sure that `replace_state` replaces nothing.
-inside(Server, Fun) ->
-    Look = fun({Role, Data}) -> throw({result, Fun(Role, element(3, Data), element(8, Data))}) end,
-    try sys:replace_state(Server, Look, answer_ms())
-    catch error:{callback_failed, _, {throw, {result, Result}}} -> Result
-    end.
+inside(Server, Fun) -> rmqcluster_ra:inside(Server, answer_ms(), Fun).
 
 %% Returns {Term, Entry} by index, for those of these ascending indexes that are in the log, applied, and undamaged.
 entries(Server, Indexes) -> element(2, applied_entries(Server, Indexes)).

@@ -5,7 +5,7 @@
 %% ends in are traced. A meta trace only sends a message when one of those is called, delays no caller, and ends with
 %% this process. The detector is linked to nothing, and never waits for another process.
 -module(rmqcluster_purges).
--export([ensure/1, since/1]).
+-export([ensure/1, since/1, last_purge/1]).
 
 tick_ms() -> 10000.
 answer_ms() -> 2000.
@@ -14,6 +14,7 @@ declared_max() -> 100000.
 kept_ms() -> 24 * 3600 * 1000.
 kept_min() -> 500.  % the list is cut to this length whenever it has doubled
 kept_per_queue() -> 5.
+searched_entries() -> 2000.  % how far back a log is searched for a purge that has just returned
 queue_types() -> [rabbit_classic_queue, rabbit_quorum_queue, rabbit_stream_queue].
 
 %% Starts the detector unless it runs. Large is the number of messages from which a loss is large.
@@ -29,7 +30,7 @@ since(Serial) ->
 
 %% The state has these fields:
 %% - `accounts`: by process, the account for which it is about to purge.
-%% - `calls`: by process, the purge or deletion that has not returned yet, as {Loss, what `count_of` says}.
+%% - `calls`: by process, the purge or deletion that has not returned yet, as {Loss, what `count_of` says, examiner}.
 %% - `declared`: by name, when a queue was created through this broker, if that was lately.
 %% - `peers`: the nodes whose losses were asked for since they connected.
 start(Large) ->
@@ -57,15 +58,15 @@ handle({trace_ts, Pid, call, Call, Stamp}, State) ->
     AgeMs = erlang:system_time(millisecond) - ((Megaseconds * 1000000 + Seconds) * 1000 + Microseconds div 1000),
     called(Pid, Call, os:system_time(millisecond) - max(0, AgeMs), State);
 handle({trace_ts, Pid, _ReturnOrException, _, Result, _}, #{calls := Calls} = State) ->
-    {{Loss, Count}, OtherCalls} = maps:take(Pid, Calls),
-    case {Result, Count} of
-        {{ok, _}, Counter} when is_pid(Counter) -> Counter ! {deleted, Loss};
-        {{ok, 0}, unreliable} -> report(Loss#{messages => null}, State);
-        {{ok, Messages}, _} when is_integer(Messages) -> report(Loss#{messages => Messages}, State);
-        _ -> ok
+    {{Loss, Count, Examiner}, OtherCalls} = maps:take(Pid, Calls),
+    Examiner ! case {Result, Count} of
+        {{ok, _}, none} -> {lost, Loss#{messages => null}};
+        {{ok, 0}, unreliable} -> {lost, Loss#{messages => null}};
+        {{ok, Messages}, _} when is_integer(Messages), Messages > 0 -> {lost, Loss#{messages => Messages}};
+        _ -> nothing_lost
     end,
     State#{calls := OtherCalls};
-handle({counted, Loss}, State) -> report(Loss, State), State;
+handle({examined, Loss}, State) -> report(Loss, State), State;
 handle({losses, Losses}, State) -> lists:foreach(fun keep/1, Losses), State.
 
 %% Sets the traces that are missing. It is done on every tick, since an operator's tracing tool may clear them.
@@ -104,9 +105,9 @@ called(Pid, {_, handle_http_req, [_, _, _, _, _, User, _, _]}, _, State) -> purg
 called(Pid, {rabbit_amqqueue, purge, _}, _, State) -> purges_for(Pid, <<"rabbitmqctl">>, State);
 called(Pid, {_, purge, [Queue]}, At, #{accounts := Accounts, calls := Calls} = State) ->
     Loss = loss(purge, Queue, maps:get(Pid, Accounts, <<>>), At),
-    State#{accounts := maps:remove(Pid, Accounts), calls := Calls#{Pid => {Loss, reliable}}};
+    State#{accounts := maps:remove(Pid, Accounts), calls := Calls#{Pid => {Loss, reliable, examiner(Queue)}}};
 called(Pid, {Type, delete, [Queue, _, _, Account]}, At, #{calls := Calls} = State) ->
-    State#{calls := Calls#{Pid => {loss(deletion, Queue, Account, At), count_of(Type, Queue)}}}.
+    State#{calls := Calls#{Pid => {loss(deletion, Queue, Account, At), count_of(Type, Queue), examiner(Queue)}}}.
 
 purges_for(Pid, Account, #{accounts := Accounts} = State) -> State#{accounts := Accounts#{Pid => Account}}.
 
@@ -131,16 +132,57 @@ text(Bytes) ->
     case unicode:characters_to_binary(Copy) of Copy -> Copy; _ -> unicode:characters_to_binary(Copy, latin1) end.
 
 %% Tells what the count that a deletion returns is worth. RabbitMQ returns 0 for a queue that it cannot ask, and for
-%% every stream. So for a stream, this returns a process that asks for the leader's last statistics while they exist.
-count_of(rabbit_stream_queue, Queue) ->
-    spawn(fun() ->
-        Lookup = [queue_coarse_metrics, amqqueue:get_name(Queue), 2],
-        Messages = try erpc:call(amqqueue:qnode(Queue), ets, lookup_element, Lookup, answer_ms()) catch _:_ -> null end,
-        receive {deleted, Loss} -> rmqcluster_purges ! {counted, Loss#{messages => Messages}}
-        after short_life_ms() -> ok end
-    end);
+%% every stream.
+count_of(rabbit_stream_queue, _) -> none;
 count_of(_, Queue) ->
     case lists:member(amqqueue:qnode(Queue), [node() | nodes()]) of true -> reliable; false -> unreliable end.
+
+%% Starts a process that asks about the queue while that exists, and completes the loss once the call has returned.
+%% A backup is put in order with the loss by `replicas` and `index`. What cannot be found out is left out.
+examiner(Queue) ->
+    spawn(fun() ->
+        Type = amqqueue:get_type(Queue),
+        Facts = try facts(Type, Queue) catch _:_ -> #{} end,
+        receive
+            {lost, #{kind := Kind} = Loss} ->
+                Place = try place(Kind, Type, Queue) catch _:_ -> #{} end,
+                rmqcluster_purges ! {examined, maps:merge(Loss, maps:merge(Facts, Place))};
+            nothing_lost -> ok
+        after kept_ms() -> ok
+        end
+    end).
+
+%% The ids of the replicas are those that a cut gives them. A stream's count is from its leader's last statistics.
+facts(rabbit_stream_queue, Queue) ->
+    Lookup = [queue_coarse_metrics, amqqueue:get_name(Queue), 2],
+    Messages = try erpc:call(amqqueue:qnode(Queue), ets, lookup_element, Lookup, answer_ms()) catch _:_ -> null end,
+    Streams = [unicode:characters_to_binary(Name) || #{name := Name} <- [amqqueue:get_type_state(Queue)]],
+    #{messages => Messages, replicas => lists:map(fun erlang:crc32/1, Streams)};
+facts(rabbit_quorum_queue, Queue) ->
+    Ids = case amqqueue:get_type_state(Queue) of
+        #{nodes := #{} = ByNode} -> maps:values(ByNode);  % since RabbitMQ 4.3
+        #{nodes := Nodes} ->
+            Running = [Node || Node <- Nodes, lists:member(Node, [node() | nodes()])],
+            Arguments = [quorum_queues, rmqcluster_ra:name(Queue)],
+            [Id || {ok, Id} <- erpc:multicall(Running, ra_directory, uid_of, Arguments, answer_ms())]
+    end,
+    #{replicas => [erlang:crc32(Id) || Id <- Ids, is_binary(Id)]};
+facts(_, _) -> #{}.
+
+place(purge, rabbit_quorum_queue, Queue) ->
+    {ok, _, {Name, Node}} = ra:members(amqqueue:get_pid(Queue), answer_ms()),
+    #{index => erpc:call(Node, rmqcluster_purges, last_purge, [Name], answer_ms())};
+place(_, _, _) -> #{}.
+
+%% Returns the index of the last purge in the log of this broker's replica, or else one a little higher. A purge may
+%% cause a snapshot, so this takes the last entry that is a purge or has left the memory.
+last_purge(RaName) ->
+    rmqcluster_ra:inside(RaName, answer_ms(), fun(_, #{last_applied := Applied, log := Log}, _) ->
+        IsPurge = fun(_, _, {'$usr', _, Command, _}) -> Command =:= {purge}; (_, _, _) -> false end,
+        Indexes = lists:seq(max(1, Applied - searched_entries()), Applied),
+        {read_plan, _, InMemory, _} = ra_log:partial_read(Indexes, Log, IsPurge),
+        lists:max([Index || Index <- Indexes, maps:get(Index, InMemory, true)])
+    end).
 
 %% Keeps a loss and tells the other brokers of it, unless it is part of the normal course of things.
 report(Loss, State) ->

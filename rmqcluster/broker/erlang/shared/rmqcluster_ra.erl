@@ -1,6 +1,6 @@
 %% Finds this broker's Ra servers, such as the replicas of quorum queues, and reads what Ra's tables say about them.
 -module(rmqcluster_ra).
--export([name/1, uid/1, directory/1, running/0, membership/1, counter/3, save_names/2]).
+-export([name/1, uid/1, directory/1, running/0, membership/1, counter/3, save_names/2, inside/3]).
 
 %% Returns the name of a quorum queue's Raft group, under which each of its replicas is registered.
 name(Queue) ->
@@ -34,6 +34,15 @@ counter(RaName, Counter, IfUnknown) ->
     case catch ra:key_metrics({RaName, node()}) of
         #{Counter := Value} -> Value;
         _ -> IfUnknown
+    end.
+
+%% Returns what Fun makes of the Ra server's role, its state, and the queue of commands that it has not logged yet.
+%% Fun runs in the server's process, so the state is not copied. The result comes back as an exception, which also makes
+%% sure that `replace_state` replaces nothing.
+inside(Server, TimeoutMs, Fun) ->
+    Look = fun({Role, Data}) -> throw({result, Fun(Role, element(3, Data), element(8, Data))}) end,
+    try sys:replace_state(Server, Look, TimeoutMs)
+    catch error:{callback_failed, _, {throw, {result, Result}}} -> Result
     end.
 
 %% Has these members write the names of their replicas to disk, and fails if one does not.

@@ -26,3 +26,11 @@ class QueueLoss:
     account: str  # "rabbitmqctl" for RabbitMQ's tools, and "" if it is unknown
     node: str  # the broker through which it was requested
     is_classic: bool = False  # no backup has the messages of a classic queue
+
+
+@dataclass(frozen=True, slots=True)
+class PlacedLoss(QueueLoss):
+    """A loss with its place in the queue's history, which puts it in order with backups."""
+
+    replicas: tuple[int, ...] = ()  # their ids, of which a queue that is declared again has none; empty if unknown
+    index: int | None = None  # of a purge in a quorum queue's log; None if unknown
