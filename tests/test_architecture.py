@@ -160,6 +160,13 @@ def test_one_client_per_room() -> None:
     assert misplaced == []
 
 
+def test_only_the_registry_knows_the_kinds_of_servers_for_restore_points() -> None:
+    kind = re.compile(r"(S3|Sftp)(Destination|Storage)|table\.BACKUP_S|[\"']BACKUP_S|destinations\.(s3|sftp)")
+    naming = {path.relative_to(PACKAGE) for path in MODULES if kind.search(path.read_text())}
+
+    assert {str(path) for path in naming if path.parts[0] != "destinations"} == {"base/config/table.py"}
+
+
 def test_no_modules_import_each_other_even_for_types() -> None:
     graph = grimp.build_graph("rmqcluster", cache_dir=None)
     imported = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}

@@ -11,13 +11,12 @@ from dataclasses import replace
 
 from rmqcluster.backups.storing.points import objects
 from rmqcluster.backups.storing.points.repository import Repository
-from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.rollout.model import RolloutPlan
-from rmqcluster.destinations.destination import Destination, configured_destination
-from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.registry import configured_destination, open_storage, with_secrets
 from rmqcluster.destinations.storage import temporary_name
 from rmqcluster.errors import OperationRefused, RmqclusterError
 
@@ -67,10 +66,9 @@ def checked(plan: RolloutPlan, setup: BackupSetup, *, only_plan: bool, is_blank:
 
 def main() -> str | None:
     """Read from the destination in this process's environment, and return why that has failed, or None."""
-    reader = Reader(os.environ, None, lenient=False)
-    logins = {setting.name: reader.optional(setting) or "" for setting in table.BACKUP_SETTINGS if setting.secret}
+    settings = with_secrets(Reader(os.environ, None, lenient=False))
     try:
-        if destination := configured_destination({**os.environ, **logins}):
+        if destination := configured_destination(settings):
             with closing(open_storage(destination, patience_seconds=PATIENCE_SECONDS)) as storage:
                 storage.get(objects.LABEL)
     except RmqclusterError as error:

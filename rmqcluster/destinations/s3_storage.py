@@ -10,8 +10,9 @@ from obstore.exceptions import AlreadyExistsError, BaseError, NotFoundError, Pre
 from obstore.store import S3Store
 
 from rmqcluster.base.text import printable
-from rmqcluster.destinations.destination import S3_CA, S3_ENDPOINT, S3_KEY_ID, S3_REGION, S3_SECRET, TO, S3Destination
+from rmqcluster.destinations.destination import TO
 from rmqcluster.destinations.patience import PATIENCE_SECONDS
+from rmqcluster.destinations.s3 import S3_CA, S3_ENDPOINT, S3_KEY_ID, S3_REGION, S3_SECRET, S3Destination
 from rmqcluster.destinations.storage import StorageFailed, StorageFull
 
 if TYPE_CHECKING:

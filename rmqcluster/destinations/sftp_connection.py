@@ -20,8 +20,9 @@ from paramiko import (
 )
 from paramiko.ssh_exception import IncompatiblePeer
 
-from rmqcluster.destinations.destination import SSH_HOST_KEY, SSH_KEY_FILE, TO, SftpDestination
+from rmqcluster.destinations.destination import TO
 from rmqcluster.destinations.patience import CallProgress
+from rmqcluster.destinations.sftp import SSH_HOST_KEY, SSH_KEY_FILE, SftpDestination
 from rmqcluster.destinations.ssh_keys import read_ssh_key
 from rmqcluster.destinations.storage import StorageFailed
 

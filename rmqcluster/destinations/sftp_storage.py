@@ -15,8 +15,8 @@ from paramiko import SFTPClient, SFTPError, SFTPFile, SSHException
 from paramiko.sftp import CMD_EXTENDED
 
 from rmqcluster.base.text import printable
-from rmqcluster.destinations.destination import SftpDestination
 from rmqcluster.destinations.patience import PATIENCE_SECONDS, CallProgress, Patience
+from rmqcluster.destinations.sftp import SftpDestination
 from rmqcluster.destinations.sftp_connection import SftpConnection
 from rmqcluster.destinations.storage import UNFINISHED, StorageFailed, StorageFull, is_temporary, temporary_name
 

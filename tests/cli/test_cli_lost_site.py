@@ -30,6 +30,7 @@ from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import Image
 from rmqcluster.deploy.swarm.project import directory
+from rmqcluster.destinations.s3 import S3Destination
 from rmqcluster.errors import NotRunning, OperationRefused
 
 AT = datetime(2026, 3, 1, 3, 17, tzinfo=UTC)
@@ -205,7 +206,9 @@ def test_a_stack_forgets_only_its_placements_on_nodes_that_are_gone():
 
 def test_the_login_that_has_worked_replaces_the_saved_one():
     saved = files(b"BACKUP_TO=s3://old\nBACKUP_S3_ENDPOINT=https://old\nBACKUP_S3_SECRET=revoked\n")
-    settings = new_site.with_destination(saved, "s3://new", {"BACKUP_S3_SECRET": "a 'new' $one"}, None).settings
+    settings = new_site.with_destination(
+        saved, S3Destination, "s3://new", {"BACKUP_S3_SECRET": "a 'new' $one"}, b""
+    ).settings
     assert settings == {"BACKUP_TO": "s3://new", "BACKUP_S3_SECRET": "a 'new' $one"}
 
 

@@ -5,7 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.destinations.destination import DirectoryDestination, configured_destination
+from rmqcluster.base.config import table
+from rmqcluster.destinations import registry
+from rmqcluster.destinations.directory import DirectoryDestination
+from rmqcluster.destinations.registry import configured_destination
 from rmqcluster.errors import ConfigurationError
 
 HOST_KEY = base64.b64encode(b"\0\0\0\x0bssh-ed25519\0\0\0\x20" + bytes(32)).decode()
@@ -86,3 +89,10 @@ def test_a_mistake_is_explained_without_the_login(address: str, changes: dict[st
         configured_destination(LOGINS | {"BACKUP_TO": address} | changes)
 
     assert "hushed" not in str(caught.value)
+
+
+def test_each_setting_of_backups_is_the_services_own_or_belongs_to_a_kind() -> None:
+    """Otherwise `up` would not try the destination again when that setting changes."""
+    own = {table.BACKUP, table.BACKUP_EVERY, table.BACKUP_LOCAL_LIMIT}
+
+    assert set(table.BACKUP_SETTINGS) - own == set(registry.SETTINGS)

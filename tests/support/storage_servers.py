@@ -19,7 +19,8 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.deploy.demo import conda, downloads
-from rmqcluster.destinations.destination import Destination, parse_destination
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.registry import parse_destination
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.redis_server import free_port
 

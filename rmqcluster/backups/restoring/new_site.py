@@ -5,16 +5,9 @@ from collections.abc import Collection, Mapping
 
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.backups.cluster_files import OUTSIDE, ClusterFiles, SavedFile
-from rmqcluster.destinations import destination
+from rmqcluster.destinations.destination import TO, Destination
 
-_S3_LOGIN = (
-    destination.S3_ENDPOINT,
-    destination.S3_REGION,
-    destination.S3_CA,
-    destination.S3_KEY_ID,
-    destination.S3_SECRET,
-)
-_SSH_KEY = f"{OUTSIDE}/backup_ssh_key"
+_KEY_FILE = f"{OUTSIDE}/backup_ssh_key"
 _ONE_NODE = re.compile(r"\s*node\.(?:hostname|id)\s*==\s*(\S+)\s*")
 
 
@@ -29,18 +22,14 @@ def on_swarm(saved: ClusterFiles, nodes: Collection[str]) -> ClusterFiles:
 
 
 def with_destination(
-    saved: ClusterFiles, address: str, login: Mapping[str, str], ssh_key: bytes | None
+    saved: ClusterFiles, kind: type[Destination], address: str, login: Mapping[str, str], key: bytes
 ) -> ClusterFiles:
     """Return the files with the address and the login that have just worked, since the saved ones may be revoked.
 
-    `ssh_key` is the private key for sftp, and None for S3.
+    `key` is the content of the destination's key file, if its kind has one.
     """
-    if ssh_key is None:
-        return saved.with_settings(
-            {destination.TO: address, **{name: " ".join(login.get(name, "").splitlines()) for name in _S3_LOGIN}}
-        )
-    with_key = ClusterFiles({**saved.files, _SSH_KEY: SavedFile(ssh_key)})
-    host_key = " ".join(login[destination.SSH_HOST_KEY].split())
-    return with_key.with_settings(
-        {destination.TO: address, destination.SSH_KEY_FILE: _SSH_KEY, destination.SSH_HOST_KEY: host_key}
-    )
+    settings = {TO: address, **{row.name: " ".join(login.get(row.name, "").splitlines()) for row in kind.SETTINGS}}
+    if kind.KEY_FILE is None:
+        return saved.with_settings(settings)
+    with_key = ClusterFiles({**saved.files, _KEY_FILE: SavedFile(key)})
+    return with_key.with_settings(settings | {kind.KEY_FILE.name: _KEY_FILE})

@@ -29,9 +29,9 @@ from rmqcluster.cluster.core.points import Obstacle
 from rmqcluster.cluster.core.queues.helpers import PREFIX as HELPER_PREFIX
 from rmqcluster.cluster.core.queues.purges import QueueLoss
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
-from rmqcluster.destinations.destination import DirectoryDestination
+from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.disk_reserve import DiskSpace
-from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.registry import open_storage
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.tasks.storage.schema import LANDMARK
 

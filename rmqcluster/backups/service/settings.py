@@ -8,7 +8,9 @@ from pathlib import Path
 from rmqcluster.base.config import backup_service, table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups.keys import BackupKey, parse_keys
-from rmqcluster.destinations.destination import Destination, DirectoryDestination, configured_destination
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.directory import DirectoryDestination
+from rmqcluster.destinations.registry import configured_destination, with_secrets
 from rmqcluster.errors import ConfigurationError
 
 
@@ -35,7 +37,7 @@ def read_settings(environ: Mapping[str, str]) -> BackupServiceSettings:
     """Raises ConfigurationError."""
     reader = Reader(environ, None, lenient=False)
     identity = reader.secret(backup_service.IDENTITY)
-    login = {row.name: reader.optional(row) or "" for row in (table.BACKUP_S3_KEY_ID, table.BACKUP_S3_SECRET)}
+    variables = with_secrets(reader)
     host = reader.optional(backup_service.HOST) or socket.gethostname()
     every_seconds = reader.value(table.BACKUP_EVERY)
     limit_bytes = reader.value(table.BACKUP_LOCAL_LIMIT)
@@ -50,7 +52,7 @@ def read_settings(environ: Mapping[str, str]) -> BackupServiceSettings:
             f"{backup_service.IDENTITY.name} also has the key of the cluster's directory, which must stay off the "
             "hosts. Give the service only the first key"
         )
-    destination = configured_destination({**reader.values, **login})
+    destination = configured_destination(variables)
     return BackupServiceSettings(
         host,
         keys.points,

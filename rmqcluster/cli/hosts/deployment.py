@@ -21,7 +21,8 @@ from rmqcluster.deploy.backups.service_setup import destination_of
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.backups import saved_files
 from rmqcluster.deploy.swarm.project import gitignore
-from rmqcluster.destinations.destination import Destination, DirectoryDestination
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import (
     RmqclusterError,

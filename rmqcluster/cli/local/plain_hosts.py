@@ -27,7 +27,8 @@ from rmqcluster.cli.parts import POSTGRES, RABBITMQ, REDIS, is_tool_call
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.cluster.control import members
-from rmqcluster.destinations.destination import Destination, configured_destination
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.registry import configured_destination
 from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import (
     OperationRefused,

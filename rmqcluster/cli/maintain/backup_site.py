@@ -20,8 +20,8 @@ from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.terminal import waiting_for, warn
 from rmqcluster.deploy.backups.cluster_files import ENV
 from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKeys, read_keys
-from rmqcluster.destinations.destination import Destination, parse_destination
-from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.registry import SERVER_FORMS, open_storage, parse_destination
 from rmqcluster.errors import OperationRefused
 
 QUEUES = click.option(
@@ -41,8 +41,8 @@ FROM = click.option(
     "--from",
     "address",
     metavar="ADDRESS",
-    help="Use the restore points in s3://BUCKET/PREFIX, sftp://USER@HOST/PATH or a directory. The login comes from "
-    "the variables BACKUP_S3_* or BACKUP_SSH_*.",
+    help=f"Use the restore points in {SERVER_FORMS}, or in a directory. The login comes from the same variables as "
+    "for BACKUP_TO.",
 )
 
 

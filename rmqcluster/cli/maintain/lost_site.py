@@ -38,7 +38,6 @@ from rmqcluster.deploy.swarm.deploy import acts, up
 from rmqcluster.deploy.swarm.engine.client import Engine
 from rmqcluster.deploy.swarm.images import names as image_names
 from rmqcluster.deploy.swarm.project import gitignore, wanted
-from rmqcluster.destinations.destination import DirectoryDestination, SftpDestination
 from rmqcluster.errors import CommandFailed, OperationRefused, RmqclusterError, WrongArgument
 from rmqcluster.operate.targets.choice import COMPOSE, DEFAULT_STACK
 
@@ -90,9 +89,9 @@ def _write_directory(
     contents = source.backup.contents
     passwords = next_passwords.in_effect(saved, contents.parameter(PASSWORDS_PARAMETER), contents.rows("users"), keys)
     saved = _for_these_hosts(saved.with_settings(passwords), hosts)
-    if address and not isinstance(destination := destination_at(address), DirectoryDestination):
-        ssh_key = files.read_bytes(destination.key_file) if isinstance(destination, SftpDestination) else None
-        saved = new_site.with_destination(saved, address, os.environ, ssh_key)
+    if address and (destination := destination_at(address)).server:
+        key = files.read_bytes(destination.key_file) if destination.key_file else b""
+        saved = new_site.with_destination(saved, type(destination), address, os.environ, key)
     if conflicts := saved.conflicts(Path()):
         raise OperationRefused(f"refused, nothing was changed: {conflicts[0]} is in the way. Use an empty directory")
     place = saved.settings.get(HOSTS_VARIABLE) or f"this Swarm, as stack {saved.settings.get('STACK', DEFAULT_STACK)}"

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from rmqcluster.base.commands import UP
@@ -11,7 +11,8 @@ from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, BackupKeys, ensure_keys, find_keys
-from rmqcluster.destinations.destination import Destination, SftpDestination, configured_destination
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.registry import KEY_FILES, configured_destination
 from rmqcluster.errors import Busy, ConfigurationError
 
 
@@ -26,11 +27,12 @@ def is_wanted(variables: Mapping[str, str]) -> bool:
 
 def destination_of(directory: Path, variables: Mapping[str, str]) -> Destination | None:
     """Return the destination as this host reaches it, or None for the local volume. Raises ConfigurationError."""
-    destination = configured_destination(variables)
-    if isinstance(destination, SftpDestination):
-        key_file = directory / os.path.expanduser(destination.key_file)  # noqa: PTH111 - pathlib's can raise
-        return replace(destination, key_file=key_file)
-    return destination
+    key_files = {
+        name: str(directory / os.path.expanduser(path))  # noqa: PTH111 - pathlib's can raise
+        for name in KEY_FILES
+        if (path := variables.get(name, "").strip())
+    }
+    return configured_destination({**variables, **key_files})
 
 
 def keys_to_deploy(directory: Path, running: Collection[str]) -> tuple[BackupKeys, bool]:

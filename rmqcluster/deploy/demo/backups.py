@@ -29,6 +29,7 @@ from rmqcluster.deploy.demo import layout, proc, services, setups, state, tasks
 from rmqcluster.deploy.demo.state import MARKER, DemoState, ServiceState
 from rmqcluster.deploy.rollout.model import Companion
 from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.registry import KEY_FILES
 from rmqcluster.errors import ConfigurationError
 
 NAME = "backup"
@@ -60,9 +61,7 @@ def requested(environ: Mapping[str, str]) -> dict[str, str]:
         values[setting.name] = str(value or "") if setting.secret else environ[setting.name]
     if reader.problems:
         raise ConfigurationError("\n".join(reader.problems))
-    if key_file := values.get(table.BACKUP_SSH_KEY_FILE.name):
-        values[table.BACKUP_SSH_KEY_FILE.name] = str(Path(key_file).expanduser().absolute())
-    return values
+    return values | {name: str(Path(values[name]).expanduser().absolute()) for name in KEY_FILES if values.get(name)}
 
 
 def stored(demo: DemoState, name: str = ENV) -> dict[str, str]:

@@ -16,6 +16,7 @@ from rmqcluster.base.text import printable
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import FileSet
 from rmqcluster.deploy.hosts.host_files import HostFiles
+from rmqcluster.destinations.registry import KEY_FILES
 from rmqcluster.errors import ConfigurationError, NotRunning
 
 PROGRAM_SECONDS = 300.0
@@ -48,12 +49,12 @@ class BackupRequests(HostFiles):
             if not target.exists():
                 unpacked.rename(target)
 
-    def try_destination(self, python_path: Sequence[str], settings: Mapping[str, str], ssh_key: bytes) -> None:
+    def try_destination(self, python_path: Sequence[str], settings: Mapping[str, str], key: bytes) -> None:
         """Raise ConfigurationError unless this host can read from the destination in these settings."""
         directories = os.pathsep.join(str(self._path(PurePosixPath(directory))) for directory in python_path)
         with tempfile.NamedTemporaryFile(prefix="rmqcluster-up-", dir=self._root / "run", buffering=0) as key_file:
-            key_file.write(ssh_key)
-            variables = {**settings, table.BACKUP_SSH_KEY_FILE.name: key_file.name, "PYTHONPATH": directories}
+            key_file.write(key)
+            variables = {**settings, **dict.fromkeys(KEY_FILES, key_file.name), "PYTHONPATH": directories}
             argv = [sys.executable, "-s", "-P", "-m", _DESTINATION_CHECK]
             result = programs.run(argv, PROGRAM_SECONDS, env=layout.ENVIRONMENT | variables)
         if result.code:

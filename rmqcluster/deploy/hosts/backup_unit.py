@@ -22,7 +22,8 @@ from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
 from rmqcluster.deploy.hosts.libraries import Libraries
 from rmqcluster.deploy.hosts.release import PackedRelease
 from rmqcluster.deploy.hosts.systemd import quoted_path
-from rmqcluster.destinations.destination import Destination, DirectoryDestination, S3Destination, SftpDestination
+from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.directory import DirectoryDestination
 
 _CREDENTIALS = PurePosixPath("/run/credentials", layout.BACKUP_UNIT)
 _HEADING = b"# Written by `rmqcluster up`, which replaces any edit. Edit the .env in the cluster's directory instead.\n"
@@ -114,7 +115,7 @@ class BackupUnit:
     nodes: Sequence[str]
     keys: BackupKeys
     destination: Destination | None
-    ssh_key: bytes = b""
+    destination_key: bytes = b""  # the content of its key file
 
     @property
     def directory(self) -> str:
@@ -124,8 +125,7 @@ class BackupUnit:
     def libraries(self, host: HostFacts) -> Libraries:
         is_needed = {
             "pyrage": True,
-            "obstore": isinstance(self.destination, S3Destination),
-            "paramiko": isinstance(self.destination, SftpDestination),
+            **dict.fromkeys(self.destination.LIBRARIES if self.destination else (), True),
             "psycopg": any(name.startswith(("POSTGRES_", table.DATABASE_URL.name)) for name in self.member_settings),
         }
         return Libraries(tuple(module for module in is_needed if is_needed[module]), host.interpreter)
@@ -138,9 +138,9 @@ class BackupUnit:
         sources = {name: settings[name] for name in (*_TLS_FILES, *secret_files) if name in settings}
         files = {layout.BACKUP_KEY: self.keys.without_directory_key().as_text().encode()}
         sources[f"{backup_service.IDENTITY.name}_FILE"] = str(layout.BACKUP_FILES[layout.BACKUP_KEY].path)
-        if self.ssh_key:
-            files[layout.BACKUP_SSH_KEY] = self.ssh_key
-            sources[table.BACKUP_SSH_KEY_FILE.name] = str(layout.BACKUP_FILES[layout.BACKUP_SSH_KEY].path)
+        if self.destination and self.destination.KEY_FILE:
+            files[layout.BACKUP_SSH_KEY] = self.destination_key
+            sources[self.destination.KEY_FILE.name] = str(layout.BACKUP_FILES[layout.BACKUP_SSH_KEY].path)
         settings |= {name: str(_CREDENTIALS / name) for name in sources}
         issued = {name: digest(member_files[name]) for name in (layout.CA, layout.CERTIFICATE) if name in member_files}
         has_own_certificates = table.TLS_CERT.name in settings and not issued

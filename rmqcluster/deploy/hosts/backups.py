@@ -28,12 +28,11 @@ from rmqcluster.deploy.hosts.wanted import WantedHosts
 from rmqcluster.deploy.pki import client_trust, provided
 from rmqcluster.deploy.rollout.files import setting_differences
 from rmqcluster.deploy.rollout.model import RolloutPlan, Step, StepKind
-from rmqcluster.destinations.destination import S3Destination, SftpDestination
+from rmqcluster.destinations import registry
 from rmqcluster.errors import CommandFailed, ConfigurationError, NotRunning, PlatformUnavailable
 
 NAME = "backup service"  # in a plan; no host can have this name
-SSH_KEY_BYTES_MAX = 64 * 1024
-_OF_DESTINATION = [row for row in table.BACKUP_SETTINGS if row.name.startswith(("BACKUP_TO", "BACKUP_S"))]
+KEY_FILE_BYTES_MAX = 64 * 1024
 _CHANGES = {
     layout.BACKUP_KEY: "its key: changed",
     layout.BACKUP_SSH_KEY: "its key for sftp: changed",
@@ -55,7 +54,7 @@ def saved_files(project: HostsProject, keys: BackupKeys) -> ClusterFiles:
         keys.points,
         paths=[certificates.DIRECTORY, *layout.OPERATOR_FILES],
         settings=project.variables,  # with the edits of `scale` or `rotate`, which are saved only after consent
-        path_settings=(*provided.VARIABLES, table.BACKUP_SSH_KEY_FILE.name),
+        path_settings=(*provided.VARIABLES, *registry.KEY_FILES),
         derived=project.directory / certificates.DIRECTORY / client_trust.FILE,
     )
 
@@ -85,13 +84,12 @@ class HostBackups:
         running = {keys.points.fingerprint for keys in deployed_keys(fleet)}
         keys, is_new = service_setup.keys_to_deploy(project.directory, running)
         self.setup = BackupSetup(project.directory, destination, keys, is_new, saved_files(project, keys))
-        ssh_key = b""
-        if isinstance(destination, SftpDestination):
-            ssh_key = files.read_bytes(destination.key_file, SSH_KEY_BYTES_MAX)
+        key_file = destination.key_file if destination else None
+        key = files.read_bytes(key_file, KEY_FILE_BYTES_MAX) if key_file else b""
         # A member whose host is down stays in the list, as long as the others have it there.
         nodes = {fleet.facts[name].node for name in fleet.wanted} | {*(self._known_nodes() if fleet.failures else ())}
         self._unit = BackupUnit(
-            wanted.release, project.variables, wanted.settings, sorted(nodes), keys, destination, ssh_key
+            wanted.release, project.variables, wanted.settings, sorted(nodes), keys, destination, key
         )
 
     def added_to(self, plan: RolloutPlan) -> RolloutPlan:
@@ -113,7 +111,7 @@ class HostBackups:
 
     def new_destinations(self) -> list[str]:
         """Return the hosts whose service does not have the wanted server, login and key yet."""
-        if self.setup is None or not isinstance(self.setup.destination, S3Destination | SftpDestination):
+        if self.setup is None or self.setup.destination is None or self.setup.destination.server is None:
             return []
         facts = {name: self._fleet.facts[name] for name in self._fleet.wanted}
         return [name for name, host in facts.items() if _access(host.backup_files) != _access(self._files_of(host))]
@@ -166,11 +164,9 @@ class HostBackups:
         if not host.call("has_libraries", libraries.directory.name):
             host.call("install_libraries", libraries.directory.name, self._archives_of(libraries), libraries.modules)
         if name in self.new_destinations():  # a service that works is not replaced by one that cannot
-            ssh_key = wanted.get(layout.BACKUP_SSH_KEY, b"")
-            settings = {row.name: value for row in _OF_DESTINATION if (value := _settings_in(wanted).get(row.name))}
-            host.call(
-                "try_destination", [str(self._unit.release.directory), str(libraries.directory)], settings, ssh_key
-            )
+            key = wanted.get(layout.BACKUP_SSH_KEY, b"")
+            settings = {row.name: value for row in registry.SETTINGS if (value := _settings_in(wanted).get(row.name))}
+            host.call("try_destination", [str(self._unit.release.directory), str(libraries.directory)], settings, key)
         host.call("deploy_backups", wanted, self._unit.directory)
 
     def _archives_of(self, libraries: Libraries) -> list[bytes]:
@@ -232,7 +228,7 @@ def _access(service_files: FileSet) -> list[object]:
     """Return all that decides whether a service with these files can use its destination."""
     settings = _settings_in(service_files)
     keys = (service_files.get(name) for name in (layout.BACKUP_KEY, layout.BACKUP_SSH_KEY))
-    return [*keys, *(settings.get(row.name) for row in _OF_DESTINATION)]
+    return [*keys, *(settings.get(row.name) for row in registry.SETTINGS)]
 
 
 def _check_settings(variables: Mapping[str, str]) -> None:

@@ -20,6 +20,7 @@ from rmqcluster.base.process import programs
 from rmqcluster.base.text import printable
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.facts import HostPython, digest
+from rmqcluster.destinations import registry
 from rmqcluster.errors import CommandFailed
 
 LOCK = "requirements/backup.txt"
@@ -27,8 +28,7 @@ DOWNLOAD_SECONDS = 600.0
 # The packages that each module needs.
 PACKAGES = {
     "pyrage": ("pyrage",),
-    "obstore": ("obstore", "typing-extensions"),
-    "paramiko": ("paramiko", "bcrypt", "cffi", "cryptography", "invoke", "pycparser", "pynacl"),
+    **registry.LIBRARIES,
     "psycopg": ("psycopg", "psycopg-binary", "typing-extensions"),
 }
 _PIN = re.compile(r"^([\w-]+)==(\S+).*((?:\n +--hash=\S+.*)+)", re.MULTILINE)

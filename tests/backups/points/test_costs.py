@@ -14,8 +14,8 @@ from rmqcluster.backups.storing.points import deltas
 from rmqcluster.backups.storing.points.packs import PACK_BYTES
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.backups.storing.points.writer import PointWriter
-from rmqcluster.destinations.destination import DirectoryDestination
-from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.directory import DirectoryDestination
+from rmqcluster.destinations.registry import open_storage
 from tests.backups.points.rig import KEY, MemoryStorage
 from tests.support.points import add_point, contents_of, cut, records, records_of
 

@@ -8,7 +8,7 @@ from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.rollout.model import RolloutPlan
-from rmqcluster.destinations.destination import DirectoryDestination
+from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.directory_storage import DirectoryStorage
 from tests.support.points import add_point
 

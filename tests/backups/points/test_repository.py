@@ -15,8 +15,8 @@ from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.backups.storing.points.writer import PointWriter
 from rmqcluster.cluster.core.points import Gap, GapKind
 from rmqcluster.deploy.backups.keys import BackupKey, encrypt_to
-from rmqcluster.destinations.destination import DirectoryDestination
-from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.directory import DirectoryDestination
+from rmqcluster.destinations.registry import open_storage
 from rmqcluster.errors import CommandFailed
 from tests.backups.points.rig import KEY, MemoryStorage
 from tests.support.points import add_point, contents_of, cut, records, records_of, restored

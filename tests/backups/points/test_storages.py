@@ -15,10 +15,10 @@ import pytest
 
 from rmqcluster.backups.storing.points.objects import Damaged
 from rmqcluster.backups.storing.points.writer import PointWriter
-from rmqcluster.destinations.destination import DirectoryDestination, configured_destination
+from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.disk_reserve import DiskSpace
-from rmqcluster.destinations.opening import open_storage
 from rmqcluster.destinations.patience import STUCK_MAX, CallStalled, Patience
+from rmqcluster.destinations.registry import configured_destination, open_storage
 from rmqcluster.destinations.storage import Storage, StorageFailed, StorageFull
 from rmqcluster.errors import ConfigurationError
 from tests.backups.points.rig import KEY
@@ -35,10 +35,10 @@ MIB = 2**20
 WRITE_FOREVER = """
 import os
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.destinations.destination import configured_destination
+from rmqcluster.destinations.registry import configured_destination
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.backups.storing.points import draft
-from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.registry import open_storage
 from rmqcluster.backups.storing.points.writer import PointWriter
 from tests.support.points import add_point
 draft.PACK_BYTES = 1  # one pack for each message

@@ -16,7 +16,7 @@ from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.queues.purges import LossKind, QueueLoss
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.deploy.backups.keys import BackupKey
-from rmqcluster.destinations.destination import DirectoryDestination
+from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.directory_storage import DirectoryStorage
 from rmqcluster.errors import BrokerUnavailable
 from tests.support.points import START

@@ -16,7 +16,7 @@ from rmqcluster.backups.storing.points import bound
 from rmqcluster.cluster.core.points import GapKind, ObstacleKind
 from rmqcluster.cluster.core.queues.helpers import JOURNAL, PREFIX
 from rmqcluster.deploy.backups.keys import BackupKey, BackupKeys
-from rmqcluster.destinations.destination import DirectoryDestination
+from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.errors import DatabaseUnavailable
 from rmqcluster.tasks.storage.schema import LANDMARK

@@ -17,7 +17,7 @@ from rmqcluster.deploy.backups.keys import BackupKey, find_keys
 from rmqcluster.deploy.demo import backups, proc
 from rmqcluster.deploy.demo.state import HOST
 from rmqcluster.destinations.directory_storage import DirectoryStorage
-from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.registry import open_storage
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.ordinary_clients import OrdinaryClients

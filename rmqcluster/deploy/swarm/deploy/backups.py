@@ -21,12 +21,19 @@ from rmqcluster.deploy.swarm.facts import BACKUP, Node, Service, SwarmTask
 from rmqcluster.deploy.swarm.project import backup_wiring, directory, preflight, publishing, wanted, worker_wiring
 from rmqcluster.deploy.swarm.project.backup_wiring import DIRECTORY, IDENTITY, KEY_LABEL, StackBackups
 from rmqcluster.deploy.swarm.project.wanted import Project
+from rmqcluster.destinations import registry
 
 STOP_SECONDS = 30.0  # well above the service's stop grace period
 POLL_SECONDS = 0.5
 _PATH_SETTINGS = (*provided.VARIABLES, table.NOTIFY_CA.name, worker_wiring.SECRETS, worker_wiring.ENV_FILE)
 _SEALED_BYTES_MAX = BYTES_MAX["secrets"] - 1024  # the size of a ciphertext varies a little
-_OF_DESTINATION = ("environment.BACKUP_TO", "environment.BACKUP_S", "names.backup_s", f"deploy.labels.{KEY_LABEL}")
+# The parts of the service's description that decide whether it can use its destination.
+_OF_DESTINATION = {
+    *(f"environment.{name}" for row in registry.SETTINGS for name in row.names),
+    *(f"names.{row.name.lower()}" for row in registry.SETTINGS if row.secret),
+    f"names.{backup_wiring.DESTINATION_KEY}",
+    f"deploy.labels.{KEY_LABEL}",
+}
 
 
 def settled(project: Project, as_written: Project, engine: Engine) -> Project:
@@ -95,7 +102,7 @@ def has_new_destination(stack: Stack, services: Mapping[str, Service]) -> bool:
     """Tell whether the service does not run yet with the wanted destination, login and key."""
     label = services[BACKUP].labels.get(stack_file.RENDERED_LABEL) if BACKUP in services else None
     changes = stack_file.differences(stack_file.described(stack, BACKUP), label)
-    return changes is None or any(change.key.startswith(_OF_DESTINATION) for change in changes)
+    return changes is None or any(change.key in _OF_DESTINATION for change in changes)
 
 
 def await_stopped(engine: Engine, stack: str) -> None:

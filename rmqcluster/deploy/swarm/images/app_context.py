@@ -19,7 +19,7 @@ from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE
 from rmqcluster.deploy.swarm.project import directory, worker_wiring
 from rmqcluster.deploy.swarm.project.wanted import Project, dotenv
 from rmqcluster.deploy.swarm.project.worker_wiring import APP, APP_FROM, ENV_FILE, SECRETS
-from rmqcluster.destinations.destination import SSH_KEY_FILE
+from rmqcluster.destinations.registry import KEY_FILES
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.tasks.application import app_code, app_env, app_files, app_modules, app_packages, app_project
 from rmqcluster.tasks.application.app_project import Pyproject
@@ -154,7 +154,7 @@ def _stack_files(project: Project) -> Iterator[Path]:
     yield from (dotenv(stack_directory, variables).with_name(name) for name in (KEY_FILE, POINTS_KEY_FILE))
     yield from (
         stack_directory / variables[name]
-        for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY", SSH_KEY_FILE)
+        for name in (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY", *KEY_FILES)
         if variables.get(name)
     )
     yield from project.private_files()

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path, PurePosixPath
 from typing import Any
-from urllib.parse import urlsplit
 
 from rmqcluster.base.config import backup_service, parse, table
 from rmqcluster.cluster.core.hosts import MEMBERS_VARIABLE
@@ -20,7 +19,7 @@ from rmqcluster.deploy.swarm.compose import normal_form
 from rmqcluster.deploy.swarm.compose.stack_file import role
 from rmqcluster.deploy.swarm.facts import BACKUP, BACKUP_ROLE, MEMBERS, ROLE_LABEL, SCHEDULER_ROLE
 from rmqcluster.deploy.swarm.project.wiring import Wiring, given
-from rmqcluster.destinations.destination import DirectoryDestination, S3Destination, SftpDestination
+from rmqcluster.destinations.registry import SERVER_FORMS
 from rmqcluster.errors import ConfigurationError
 
 IMAGE = "BACKUP_IMAGE"
@@ -34,7 +33,7 @@ KEY_LABEL = "rmqcluster.backup-key"  # its value is the fingerprint of the point
 # The keys of the service's secrets and of its volume.
 IDENTITY = "backup_identity"
 DIRECTORY = "backup_directory"
-SSH_KEY = "backup_ssh_key"
+DESTINATION_KEY = "backup_ssh_key"
 VOLUME = "backup_points"
 _SCRATCH = "/tmp"  # noqa: S108 - a tmpfs of this container alone
 _ONLY_FOR_MEMBERS = re.compile(
@@ -155,21 +154,22 @@ def _path(mount: str | Mapping[str, Any], kind: str) -> str:
 
 
 def _wire_destination(wired: Wiring, service: dict[str, Any], directory: Path) -> None:
-    """Refuse a destination that means something else on each host, and give the service the key for sftp."""
+    """Refuse a destination that means something else on each host, and give the service its key file."""
     destination = destination_of(directory, wired.variables)
-    if isinstance(destination, DirectoryDestination):
+    if destination is None:
+        return
+    if destination.server is None:
         raise ConfigurationError(
             "BACKUP_TO is a directory, which on a Swarm would be another one on each host, and be lost with it. Give "
-            "s3://… or sftp://…, or remove the line to keep the points in a volume on each host"
+            f"{SERVER_FORMS}, or remove the line to keep the points in a volume on each host"
         )
-    if isinstance(destination, S3Destination):
-        _refuse_loopback(urlsplit(destination.endpoint).hostname or "", table.BACKUP_S3_ENDPOINT.name)
-    elif isinstance(destination, SftpDestination):
-        _refuse_loopback(destination.host, table.BACKUP_TO.name)
+    _refuse_loopback(*destination.server)
+    if destination.KEY_FILE and destination.key_file:
+        variable = destination.KEY_FILE.name
         if not destination.key_file.is_file():
-            raise ConfigurationError(f"{table.BACKUP_SSH_KEY_FILE.name} names no file. Correct the path in .env")
-        _mount(wired, service, SSH_KEY, {"file": str(destination.key_file)}, table.BACKUP_SSH_KEY_FILE.name)
-        wired.used.add(table.BACKUP_SSH_KEY_FILE.name)
+            raise ConfigurationError(f"{variable} names no file. Correct the path in .env")
+        _mount(wired, service, DESTINATION_KEY, {"file": str(destination.key_file)}, variable)
+        wired.used.add(variable)
 
 
 def _refuse_loopback(host: str, variable: str) -> None:

@@ -18,7 +18,7 @@ from rmqcluster.deploy.backups.cluster_files import OUTSIDE
 from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE
 from rmqcluster.deploy.swarm.project import wanted as project
 from rmqcluster.deploy.swarm.project.worker_wiring import ENV_FILE, SECRETS
-from rmqcluster.destinations.destination import SSH_KEY_FILE
+from rmqcluster.destinations.registry import KEY_FILES
 from rmqcluster.errors import ConfigurationError
 
 NAME = ".gitignore"
@@ -65,7 +65,7 @@ def _private(root: Path, environ: Mapping[str, str]) -> Iterator[Path]:
     variables = project.variables_here(root, environ)
     dotenv = project.dotenv(root, environ)
     yield from (dotenv, dotenv.with_name(KEY_FILE), dotenv.with_name(POINTS_KEY_FILE))
-    names = (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY", SSH_KEY_FILE)
+    names = (SECRETS, ENV_FILE, "TLS_KEY", "TLS_PUBLIC_KEY", *KEY_FILES)
     yield from (root / variables[name] for name in names if variables.get(name))
     for path in root.glob("*"):
         with suppress(OSError):

@@ -14,6 +14,7 @@ from rmqcluster.deploy.swarm.project.environment import ALIASES
 from rmqcluster.deploy.swarm.project.ports import AMQP_PORTS, CONSOLE_PORTS, REDIS_PORTS
 from rmqcluster.deploy.swarm.project.publishing import CONSOLES, OF_SERVERS, SWITCHES
 from rmqcluster.deploy.swarm.project.wiring import APP_PASS, vhost_owner
+from rmqcluster.destinations.registry import KEY_FILES
 
 # The commands read these variables themselves, so they are in use even though no service gets them.
 OF_COMMANDS = (
@@ -124,7 +125,7 @@ def _why(name: str, stack: Stack, *, is_in_stack: bool, is_published: bool) -> s
         (name == table.POSTGRES_APP_PASSWORD.name, f"the stack takes it from {APP_PASS}"),
         (name == table.POSTGRES_APP_USER.name, f"it needs TASKS=1 and {APP_PASS}"),
         (name.startswith("BACKUP_") and BACKUP_ROLE not in roles, "BACKUP is off"),
-        (name == table.BACKUP_SSH_KEY_FILE.name, "BACKUP_TO is not sftp://…"),
+        *((name == variable, f"BACKUP_TO is not {kind.START}…") for variable, kind in KEY_FILES.items()),
         (name.startswith("PROXY_") and PROXY_ROLE not in roles, "PROXY is off"),
         (name.startswith("PROXY_"), "that port is not published; see PUBLISH, PUBLISH_PROTOCOLS, TLS and the plugins"),
         (name == "WORKER_APP_FROM" and "worker" in roles, "WORKER_APP names no module"),

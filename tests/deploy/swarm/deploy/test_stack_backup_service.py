@@ -98,6 +98,19 @@ def test_a_destination_that_the_service_does_not_reach_fails_once_and_then_holds
 
 
 @pytest.mark.ci
+def test_any_change_of_the_destination_or_its_login_is_tried_first(running, run, vault):  # noqa: F811
+    set_values(**ON_S3)
+    assert run("up")[0] == 0
+    vault.rename(vault.with_name("away"))
+    vault.touch()
+
+    for name in ("BACKUP_S3_SECRET", "BACKUP_S3_REGION", "BACKUP_TO"):
+        set_values(**{name: ON_S3.get(name, "eu") + "-2"})
+        assert "restore points cannot go to BACKUP_TO" in run("up", "--plan")[2], name
+        set_values(**{name: ON_S3.get(name, "")})
+
+
+@pytest.mark.ci
 def test_the_brokers_learn_that_it_was_removed(swarm, run, monkeypatch):  # noqa: F811
     def ask(_, request):
         if isinstance(request, BackupRequest):
