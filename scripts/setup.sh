@@ -100,8 +100,11 @@ matrix_packages() {
   PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null || echo pgbouncer
 }
 
-# The tests get MinIO themselves (tests/support/storage_servers.py).
-storage_packages() { PATH=$PATH:/usr/sbin command -v sshd >/dev/null || echo openssh-server; }
+# The tests get MinIO and rclone themselves (tests/support/storage_servers.py).
+storage_packages() {
+  PATH=$PATH:/usr/sbin command -v sshd >/dev/null || echo openssh-server
+  command -v curl >/dev/null || echo curl
+}
 
 needs_servers() { [[ ! $what =~ ^(client|tools|docs|lint)$ || -n $swarm$matrix$hosts$storage ]]; }
 

@@ -15,7 +15,7 @@ from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.atomic import sync_directory
 from rmqcluster.destinations.disk_reserve import DiskSpace, reserved_bytes
 from rmqcluster.destinations.patience import PATIENCE_SECONDS, CallProgress, Patience
-from rmqcluster.destinations.storage import UNFINISHED, StorageFailed, StorageFull, is_temporary, temporary_name
+from rmqcluster.destinations.storage import UNFINISHED, StorageFailed, StorageFull, is_temporary, rivals, temporary_name
 
 T = TypeVar("T")
 Disks = Callable[[], Sequence[DiskSpace]]
@@ -89,6 +89,9 @@ class DirectoryStorage:
             self._reserved_bytes = max(self._reserved_bytes, reserved_bytes(free_bytes, self._disks()))
         return free_bytes - self._reserved_bytes
 
+    def cautions(self) -> Sequence[str]:
+        return ()
+
     def close(self) -> None:
         """Do nothing, since no file stays open."""
 
@@ -139,7 +142,7 @@ def _replace(temporary: Path, path: Path) -> bool:
 
 
 def _link(temporary: Path, path: Path) -> bool:
-    """Give a file a name unless that is taken. Without hard links, as on some SMB shares, that takes two steps."""
+    """Give a file a name unless that is taken. Without hard links, as on some SMB shares, see `rivals`."""
     try:
         path.hardlink_to(temporary)
     except FileExistsError:
@@ -147,5 +150,7 @@ def _link(temporary: Path, path: Path) -> bool:
     except OSError as error:
         if error.errno not in _NO_LINKS:
             raise
+        for name in rivals(temporary.name, (file.name for file in temporary.parent.iterdir())):
+            temporary.with_name(name).unlink(missing_ok=True)
         return not path.exists() and _replace(temporary, path)
     return True

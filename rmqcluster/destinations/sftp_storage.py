@@ -1,24 +1,25 @@
 """Keeps a repository in a directory of an sftp server.
 
-An object is uploaded under a temporary name, synced if the server can do that, and renamed. The protocol's own rename
-refuses to replace a file, which makes it a put-if-absent.
+An object is uploaded under a temporary name, synced if the server can do that, and then gets its name. The protocol
+says that a rename replaces no file, but rclone's server does. So a put-if-absent does not rely on that.
 """
 
 import io
 import posixpath
 import stat
-from collections.abc import Callable
+import struct
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
-from paramiko import SFTPClient, SFTPError, SFTPFile, SSHException
+from paramiko import Message, SFTPClient, SFTPError, SFTPFile, SSHException
 from paramiko.sftp import CMD_EXTENDED
 
 from rmqcluster.base.text import printable
 from rmqcluster.destinations.patience import PATIENCE_SECONDS, CallProgress, Patience
 from rmqcluster.destinations.sftp import SftpDestination
 from rmqcluster.destinations.sftp_connection import SftpConnection
-from rmqcluster.destinations.storage import UNFINISHED, StorageFailed, StorageFull, is_temporary, temporary_name
+from rmqcluster.destinations.storage import UNFINISHED, StorageFailed, StorageFull, is_temporary, rivals, temporary_name
 
 T = TypeVar("T")
 REQUEST_BYTES = 32 * 1024  # the most that every server takes in one request
@@ -82,8 +83,19 @@ class SftpStorage:
             if is_temporary(posixpath.basename(name)):
                 self.delete(name)
 
-    def spare_bytes(self) -> None:
-        return None
+    def spare_bytes(self) -> int | None:
+        def free(client: SFTPClient, _: CallProgress) -> int | None:
+            try:
+                _, answer = _extended(client, "statvfs@openssh.com", self._destination.path)
+                _, block_bytes, blocks, _, available = struct.unpack_from(">5Q", answer.get_remainder())
+            except (OSError, struct.error):
+                return None
+            return int(block_bytes * available) if blocks else None
+
+        return self._run("measure", free)
+
+    def cautions(self) -> Sequence[str]:
+        return ()
 
     def close(self) -> None:
         self._connection.close()
@@ -97,13 +109,11 @@ class SftpStorage:
             try:
                 _upload(client, temporary, data, progress)
                 progress.step()
-                if _rename(client, temporary, path):
-                    return True
-                if replaces:
+                if not replaces:
+                    return _claim(client, temporary, path)
+                if not _rename(client, temporary, path):
                     client.posix_rename(temporary, path)
-                else:
-                    client.remove(temporary)
-                return replaces
+                return True
             except OSError as error:
                 if not _is_plain_failure(error):
                     raise
@@ -150,10 +160,37 @@ def _upload(client: SFTPClient, path: str, data: bytes, progress: CallProgress) 
 
 def _sync(client: SFTPClient, file: SFTPFile) -> None:
     try:
-        client._request(CMD_EXTENDED, "fsync@openssh.com", file.handle)  # type: ignore[attr-defined]
+        _extended(client, "fsync@openssh.com", file.handle)
     except OSError as error:
         if not _is_plain_failure(error) or str(error) == "Failure":  # Other servers say that they do not know it.
             raise
+
+
+def _extended(client: SFTPClient, extension: str, *arguments: str | bytes) -> tuple[int, Message]:
+    """Send a request for which paramiko has no method."""
+    answer: tuple[int, Message] = client._request(CMD_EXTENDED, extension, *arguments)  # type: ignore[attr-defined]
+    return answer
+
+
+def _claim(client: SFTPClient, temporary: str, path: str) -> bool:
+    """Give a file a name unless that is taken. Without hard links, see `rivals`."""
+    _create(client, posixpath.dirname(path))
+    try:
+        _extended(client, "hardlink@openssh.com", temporary, path)
+        is_claimed = True
+    except OSError:
+        is_claimed = not _exists(client, path) and _rename_alone(client, temporary, path)
+    with suppress(FileNotFoundError):
+        client.remove(temporary)
+    return is_claimed
+
+
+def _rename_alone(client: SFTPClient, temporary: str, path: str) -> bool:
+    folder, own = posixpath.split(temporary)
+    for name in rivals(own, client.listdir(folder)):
+        with suppress(FileNotFoundError):
+            client.remove(posixpath.join(folder, name))
+    return not _exists(client, path) and _rename(client, temporary, path)
 
 
 def _rename(client: SFTPClient, temporary: str, path: str) -> bool:

@@ -2,6 +2,7 @@
 
 import re
 import secrets
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from rmqcluster.errors import CommandFailed, ExitCode
@@ -53,6 +54,9 @@ class Storage(ReadableStorage, Protocol):
     def spare_bytes(self) -> int | None:
         """Return how much more may be written, or None if that is unknown. It is negative if too much was."""
 
+    def cautions(self) -> Sequence[str]:
+        """Return what the writes so far have shown to need the operator's care, each with its remedy."""
+
 
 def temporary_name(name: str) -> str:
     """Return a unique name under which a file system can keep an object until it is whole."""
@@ -61,3 +65,14 @@ def temporary_name(name: str) -> str:
 
 def is_temporary(file_name: str) -> bool:
     return re.fullmatch(r"[\w.-]+\.[0-9a-f]{16}", file_name) is not None
+
+
+def rivals(own: str, file_names: Iterable[str]) -> list[str]:
+    """Return the other temporary files for the same object as the file `own`.
+
+    Where a rename overwrites, a writer claims a name in this order: it writes its temporary file, deletes the rivals,
+    finds the name free, and renames. Of two writers, the one that looks later either deletes the other's file, whose
+    rename then fails, or finds the name taken. So at most one succeeds, and a killed one leaves no lock.
+    """
+    stem = own.rpartition(".")[0]
+    return [name for name in file_names if name != own and name.rpartition(".")[0] == stem and is_temporary(name)]

@@ -1,4 +1,4 @@
-"""A real S3 server (MinIO) and a real sshd, as destinations of restore points. Tests that use them are `slow`.
+"""Real destinations of restore points: MinIO, sshd, and the sftp server of rclone. Tests that use them are `slow`.
 
 Each listens on `host`, which is loopback or an address in the test's own network namespace. `enter` is a command, such
 as `ip netns exec NAME`, that runs the server there. Files are in `directory`, so they outlive `stop` and `start`.
@@ -105,9 +105,25 @@ class S3Server(StorageServer):
             "BACKUP_S3_KEY_ID": key_id,
             "BACKUP_S3_SECRET": secret,
         }
-        self._argv = [str(minio()), "server", "--quiet", "--address", f"{host}:{self.port}", str(self.data)]
+        self._argv = [
+            str(from_conda_forge("minio", "minio-server", "storage")),
+            "server",
+            "--quiet",
+            "--address",
+            f"{host}:{self.port}",
+            str(self.data),
+        ]
         self._environment |= {"MINIO_ROOT_USER": key_id, "MINIO_ROOT_PASSWORD": secret}
         self._environment |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "MINIO_CI_CD": "on"}  # little memory
+
+    def configure(self, resource: str, document: str = "", header: str = "") -> None:
+        """Send a PUT as the administrator, such as one that creates a bucket."""
+        login = f"{self.settings['BACKUP_S3_KEY_ID']}:{self.settings['BACKUP_S3_SECRET']}"
+        argv = ["curl", "--silent", "--fail-with-body", "--noproxy", "*", "--request", "PUT", "--user", login]
+        argv += ["--aws-sigv4", "aws:amz:us-east-1:s3", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
+        argv += ["--header", "Content-Type: application/xml", "--data-binary", document]
+        argv += [*(["--header", header] if header else ()), f"{self.settings['BACKUP_S3_ENDPOINT']}/{resource}"]
+        subprocess.run(argv, check=True, timeout=PATIENCE_SECONDS)
 
 
 class SftpServer(StorageServer):
@@ -134,6 +150,31 @@ class SftpServer(StorageServer):
         if os.geteuid() == 0:
             Path("/run/sshd").mkdir(0o755, exist_ok=True)  # sshd insists on this empty directory.
         self._argv = [program, "-D", "-e", "-f", str(directory / "sshd_config")]
+
+
+class RcloneServer(StorageServer):
+    """An sftp server that has no hard links, and whose rename overwrites."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory, "127.0.0.1", None, ())
+        host_key, user_key = (ssh_key(directory / name) for name in ("host_key", "user_key"))
+        self.settings = {
+            "BACKUP_TO": f"sftp://backup@{self.host}:{self.port}/shop",
+            "BACKUP_SSH_KEY_FILE": str(user_key),
+            "BACKUP_SSH_HOST_KEY": Path(f"{host_key}.pub").read_text().strip(),
+        }
+        self._argv = [str(from_conda_forge("rclone", "rclone", "rclone")), "serve", "sftp", str(self.data)]
+        self._argv += [f"--addr={self.host}:{self.port}", f"--key={host_key}", f"--authorized-keys={user_key}.pub"]
+
+
+@contextmanager
+def rclone_server(directory: Path) -> Iterator[RcloneServer]:
+    server = RcloneServer(directory)
+    try:
+        server.start()
+        yield server
+    finally:
+        server.stop()
 
 
 @contextmanager
@@ -185,17 +226,17 @@ def ssh_key(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
     return path
 
 
-def minio() -> Path:
-    """Return MinIO's program. The first call downloads it from conda-forge, into the cache of RabbitMQ's series."""
-    prefix = downloads.cache() / "storage"
-    program = prefix / "bin" / "minio"
+def from_conda_forge(name: str, package: str, directory: str) -> Path:
+    """Return a program. The first call downloads it, into a directory in the cache of RabbitMQ's series."""
+    prefix = downloads.cache() / directory
+    program = prefix / "bin" / name
     prefix.parent.mkdir(parents=True, exist_ok=True)
     with (prefix.parent / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not program.exists():
-            program = conda.find_program() or pytest.skip("MinIO comes from conda-forge, which needs micromamba")
-            argv = [program, "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels"]
-            subprocess.run([*argv, "--channel", "conda-forge", "minio-server"], check=True, timeout=900)
+            installer = conda.find_program() or pytest.skip(f"{name} comes from conda-forge, which needs micromamba")
+            argv = [installer, "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels"]
+            subprocess.run([*argv, "--channel", "conda-forge", package], check=True, timeout=900)
     return program
 
 

@@ -24,6 +24,7 @@ POLL_SECONDS = 10.0  # between a standby's looks at the record
 RETRY_SECONDS = 10.0  # after a failure that has cost little
 YIELD_SECONDS = 180.0  # After failing at the destination for so long, an instance lets another host try.
 REST_SECONDS = 1.0  # after a point that has taken longer than the interval
+EXPIRY_ATTEMPTS = 3  # Once so many have failed in a row, the record says so.
 _OF_THE_DESTINATION = (StorageFailed, Damaged, NewerPointFormat, PointOvertaken, PointTooLarge)
 _LACKING_MESSAGES = (GapKind.SERIES, GapKind.TOO_LARGE, GapKind.UNREADABLE)
 
@@ -49,6 +50,7 @@ class BackupService:
         self._maker: PointMaker | None = None
         self._due_at = 0.0
         self._failing_since: float | None = None
+        self._failed_expiries = 0
         self._last_said: dict[str, str] = {}  # by topic, so that a lasting state is logged once
 
     def step(self) -> float:
@@ -139,9 +141,13 @@ class BackupService:
             expired = self._maker.expire() if self._maker else None
         except RmqclusterError as error:
             self._say("expiry", f"no point could be expired: {error}")
+            self._failed_expiries += 1
+            if self._failed_expiries >= EXPIRY_ATTEMPTS:
+                self._turn.note(expiry_failure=detail(error))
             return
         if expired is not None:
-            self._turn.note(is_cramped=expired.is_cramped)
+            self._failed_expiries = 0
+            self._turn.note(is_cramped=expired.is_cramped, expiry_failure="")
             self._say("expiry", "; ".join(expired.damage))
 
     @contextmanager

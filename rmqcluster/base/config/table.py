@@ -315,6 +315,8 @@ BACKUP_S3_ENDPOINT = _backup.shown("BACKUP_S3_ENDPOINT", None, _web_address)
 """the S3 server, if it is not Amazon's"""
 BACKUP_S3_REGION = _backup.shown("BACKUP_S3_REGION", None, _visible)
 """the bucket's region"""
+BACKUP_S3_VIRTUAL_HOST = _backup.shown("BACKUP_S3_VIRTUAL_HOST", "0", parse.boolean)
+"""whether the bucket is named in the host (BUCKET.SERVER), as some providers require, instead of in the path"""
 BACKUP_S3_CA = _backup.masked("BACKUP_S3_CA", None, str)
 """the certificate of that server's private CA, in PEM on one line"""
 BACKUP_S3_KEY_ID = _backup.secret("BACKUP_S3_KEY_ID", None, _visible)

@@ -262,10 +262,12 @@ def _check_new_destination(demo_path: Path, request: DemoRequest, *, only_plan: 
     keys = (find_keys(demo_state.directory) if demo_state else None) or BackupKeys.generate()
     try:
         with waiting_for("the destination", say):
-            destination_check.try_out(destination, keys.points, only_plan=only_plan)
+            findings = destination_check.try_out(destination, keys.points, only_plan=only_plan)
     except OperationRefused as problem:
         advice = "Correct it, or unset BACKUP_TO. A demo needs none to restore from an earlier one's points"
         raise OperationRefused(f"refused, nothing was changed: {problem}.\n{advice}") from problem
+    for warning in findings.warnings:
+        say(f"warning: {warning}", err=True)
 
 
 def _settle(demo_state: DemoState) -> None:

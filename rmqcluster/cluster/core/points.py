@@ -93,3 +93,4 @@ class PointsRecord:
     obstacle: Obstacle | None = None
     is_cramped: bool = False  # the bound of the local volume has removed points before their time
     is_yielding: bool = False  # it keeps failing at the destination, which may be the fault of its own host
+    expiry_failure: str = ""  # why old points could not be removed, several times in a row

@@ -26,6 +26,7 @@ class RiskKind(StrEnum):
     POINTS = auto()  # restore points have stopped
     POINT_GAPS = auto()  # they lack something that they should have
     POINT_ROOM = auto()  # they are removed early, for lack of room
+    POINT_EXPIRY = auto()  # old ones cannot be removed
     VERSION = auto()  # a member's RabbitMQ is too old or too new for some protections
     SINGLE_COPIES = auto()  # messages of unmarked queues have one copy, or are in no restore point
 

@@ -19,7 +19,7 @@ from rmqcluster.cluster.status.picture import Note, Picture
 # How late a point or the service's record may be. This allows for another host's taking over, and for an election.
 LATE_SECONDS = 180.0
 SILENT_SECONDS = 3 * RENEW_SECONDS  # a record that is older says nothing about the cause of a delay
-POINT_RISKS = (RiskKind.POINTS, RiskKind.POINT_GAPS, RiskKind.POINT_ROOM)
+POINT_RISKS = (RiskKind.POINTS, RiskKind.POINT_GAPS, RiskKind.POINT_ROOM, RiskKind.POINT_EXPIRY)
 _LOG = Command("logs backup")
 _READ_LOG = Advice("see the backup service's log: ", _LOG)
 _MORE_ROOM = Advice("set BACKUP_TO, or raise BACKUP_LOCAL_LIMIT, and: ", UP)
@@ -163,6 +163,7 @@ def risks(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
     yield RiskKind.POINTS, stopped
     if stopped is None:  # What an old point lacks says nothing about today.
         yield RiskKind.POINT_GAPS, _incomplete(reading, record)
+        yield RiskKind.POINT_EXPIRY, _unexpired(record)
     yield RiskKind.POINT_ROOM, _cramped(record)
 
 
@@ -220,6 +221,13 @@ def _cramped(record: PointsRecord) -> Risk | None:
     if not record.is_cramped:
         return None
     return Risk("restore points are removed before their time, because the local volume is full", _MORE_ROOM, WEEK_DAYS)
+
+
+def _unexpired(record: PointsRecord) -> Risk | None:
+    if not record.expiry_failure:
+        return None
+    advice = Advice("remove that cause before the destination is full. See: ", _LOG)
+    return Risk(f"old restore points cannot be removed: {record.expiry_failure}", advice, WEEK_DAYS)
 
 
 def _reminder_days(seconds: float) -> int:

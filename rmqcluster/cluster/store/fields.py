@@ -243,6 +243,7 @@ points = record(
         seconds: "complete_at messages_at",
         record(Obstacle, {word: "kind", remark: "detail"}): "obstacle",
         flag: "is_cramped is_yielding",
+        remark: "expiry_failure",
     },
 )
 _backups = record(

@@ -34,6 +34,7 @@ _RISK_TITLES = {
     RiskKind.POINTS: "restore points have stopped",
     RiskKind.POINT_GAPS: "restore points are incomplete",
     RiskKind.POINT_ROOM: "restore points lack room",
+    RiskKind.POINT_EXPIRY: "restore points do not expire",
     RiskKind.VERSION: "protections are off",
     RiskKind.SINGLE_COPIES: "messages have one copy",
 }

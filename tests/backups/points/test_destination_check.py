@@ -3,6 +3,7 @@
 import pytest
 
 from rmqcluster.backups import destination_check
+from rmqcluster.backups.storing.points.packs import PACK_BYTES
 from rmqcluster.backups.storing.points.writer import PointWriter
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.keys import BackupKeys
@@ -48,6 +49,30 @@ def test_only_a_blank_cluster_is_told_of_the_points_that_are_there(tmp_path):
 
     assert checked(tmp_path) == RolloutPlan()
     assert "has the points of an earlier cluster" in checked(tmp_path, is_blank=True).warnings[0]
+
+
+def test_little_room_is_a_warning_and_no_room_for_a_pack_a_refusal(tmp_path, monkeypatch):
+    monkeypatch.setattr(DirectoryStorage, "spare_bytes", lambda _: 100 * 2**20)
+    plan = checked(tmp_path)
+    assert (plan.refusals, ["has only 100" in warning for warning in plan.warnings]) == ((), [True])
+
+    monkeypatch.setattr(DirectoryStorage, "spare_bytes", lambda _: PACK_BYTES - 1)
+    assert "is full" in checked(tmp_path).refusals[0]
+
+
+def test_a_service_that_tidies_up_during_the_trial_causes_no_refusal(tmp_path, monkeypatch):
+    add_point(PointWriter(DirectoryStorage(tmp_path), KEYS.points), {"orders": {}})
+    put_if_absent = DirectoryStorage.put_if_absent
+
+    def put_and_lose(storage, name, data):
+        monkeypatch.undo()
+        is_written = put_if_absent(storage, name, data)
+        storage.discard_unfinished()
+        return is_written
+
+    monkeypatch.setattr(DirectoryStorage, "put_if_absent", put_and_lose)
+
+    assert checked(tmp_path) == RolloutPlan()
 
 
 def test_as_a_program_it_tries_the_destination_in_its_environment(tmp_path, monkeypatch):

@@ -202,6 +202,16 @@ def test_a_pack_that_rots_on_the_s3_servers_disk_is_stored_again(s3: StorageServ
 
 
 @pytest.mark.slow
+def test_sftp_tells_how_much_room_is_left(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data", 4 * MIB), sftp_server(tmp_path) as server:
+        storage = open_storage(server.destination())
+        assert storage.spare_bytes() is None  # Its directory does not exist yet.
+        storage.put("packs/a", bytes(MIB))
+        assert storage.spare_bytes() == 3 * MIB
+        storage.close()
+
+
+@pytest.mark.slow
 def test_sftp_notices_a_failed_write_in_the_middle_of_a_file(tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", MIB), sftp_server(tmp_path) as server:
         storage = open_storage(server.destination())

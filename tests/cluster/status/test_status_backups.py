@@ -130,6 +130,11 @@ def test_local_points_do_not_hide_that_backups_have_ended():
     assert open_risks(reading).keys() == {RiskKind.BACKUP, RiskKind.BACKUP_FAILURE, RiskKind.POINT_ROOM}
 
 
+def test_a_failing_expiry_is_a_risk_unless_points_have_stopped_too():
+    assert "denied" in open_risks(report(record(expiry_failure="denied")))[RiskKind.POINT_EXPIRY]
+    assert open_risks(report(record(age=600, expiry_failure="away"))).keys() == {RiskKind.POINTS}
+
+
 def test_a_backup_is_as_old_as_its_messages():
     assert open_risks(report(at=NOW, messages_at=NOW - 2 * DAY)) == {
         RiskKind.BACKUP: "the last backup with all messages is 2d00h old"
