@@ -5,7 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from rmqcluster.destinations.destination import DirectoryDestination, configured_destination
+from rmqcluster.base.config import table
+from rmqcluster.destinations import registry
+from rmqcluster.destinations.directory import DirectoryDestination
+from rmqcluster.destinations.registry import configured_destination
 from rmqcluster.errors import ConfigurationError
 
 HOST_KEY = base64.b64encode(b"\0\0\0\x0bssh-ed25519\0\0\0\x20" + bytes(32)).decode()
@@ -66,6 +69,9 @@ def test_a_host_key_may_be_any_line_that_has_it(form: str) -> None:
         (S3, {"BACKUP_S3_KEY_ID": "hushed id"}, "BACKUP_S3_KEY_ID has a character"),
         (S3, {"BACKUP_S3_CA": "ca.pem"}, "BACKUP_S3_CA must be"),
         (S3, {"BACKUP_S3_CA": "-----BEGIN CERTIFICATE----- AAAA -----END CERTIFICATE-----"}, "BACKUP_S3_CA must be"),
+        (S3, {"BACKUP_S3_VIRTUAL_HOST": "path"}, "BACKUP_S3_VIRTUAL_HOST must be"),
+        (S3, {"BACKUP_S3_VIRTUAL_HOST": "1", "BACKUP_S3_ENDPOINT": "http://127.0.0.1"}, "not an IP address"),
+        ("s3://My_Vault", {"BACKUP_S3_VIRTUAL_HOST": "1"}, "without capitals"),
         (S3, {"BACKUP_S3_REGION": "EU (Frankfurt)"}, "BACKUP_S3_REGION"),
         (S3, {"BACKUP_S3_ENDPOINT": "minio:9000"}, "BACKUP_S3_ENDPOINT must be a URL"),
         (S3, {"BACKUP_S3_ENDPOINT": "http://minio:port"}, "BACKUP_S3_ENDPOINT must be a URL"),
@@ -86,3 +92,10 @@ def test_a_mistake_is_explained_without_the_login(address: str, changes: dict[st
         configured_destination(LOGINS | {"BACKUP_TO": address} | changes)
 
     assert "hushed" not in str(caught.value)
+
+
+def test_each_setting_of_backups_is_the_services_own_or_belongs_to_a_kind() -> None:
+    """Otherwise `up` would not try the destination again when that setting changes."""
+    own = {table.BACKUP, table.BACKUP_EVERY, table.BACKUP_LOCAL_LIMIT}
+
+    assert set(table.BACKUP_SETTINGS) - own == set(registry.SETTINGS)

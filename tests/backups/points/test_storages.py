@@ -15,10 +15,10 @@ import pytest
 
 from rmqcluster.backups.storing.points.objects import Damaged
 from rmqcluster.backups.storing.points.writer import PointWriter
-from rmqcluster.destinations.destination import DirectoryDestination, configured_destination
+from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.disk_reserve import DiskSpace
-from rmqcluster.destinations.opening import open_storage
 from rmqcluster.destinations.patience import STUCK_MAX, CallStalled, Patience
+from rmqcluster.destinations.registry import configured_destination, open_storage
 from rmqcluster.destinations.storage import Storage, StorageFailed, StorageFull
 from rmqcluster.errors import ConfigurationError
 from tests.backups.points.rig import KEY
@@ -35,10 +35,10 @@ MIB = 2**20
 WRITE_FOREVER = """
 import os
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.destinations.destination import configured_destination
+from rmqcluster.destinations.registry import configured_destination
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.backups.storing.points import draft
-from rmqcluster.destinations.opening import open_storage
+from rmqcluster.destinations.registry import open_storage
 from rmqcluster.backups.storing.points.writer import PointWriter
 from tests.support.points import add_point
 draft.PACK_BYTES = 1  # one pack for each message
@@ -199,6 +199,16 @@ def test_a_pack_that_rots_on_the_s3_servers_disk_is_stored_again(s3: StorageServ
     assert records_of(writer.repository.point(2)) == records(BACKLOG)
     with pytest.raises(Damaged, match="packs/0000000001"):
         records_of(writer.repository.point(1))
+
+
+@pytest.mark.slow
+def test_sftp_tells_how_much_room_is_left(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data", 4 * MIB), sftp_server(tmp_path) as server:
+        storage = open_storage(server.destination())
+        assert storage.spare_bytes() is None  # Its directory does not exist yet.
+        storage.put("packs/a", bytes(MIB))
+        assert storage.spare_bytes() == 3 * MIB
+        storage.close()
 
 
 @pytest.mark.slow
