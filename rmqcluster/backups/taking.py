@@ -1,7 +1,7 @@
 """Takes a backup, either to a single file or as a dated *generation* in a directory.
 
 A complete backup is never replaced by an incomplete one. Nor is a backup that has a cluster id replaced by that of a
-cluster that has started over, unless that cluster was restored from the former one (see `continues`). A backup is
+cluster that has started over, unless that cluster was restored from the former one (see `succession.py`). A backup is
 *incomplete* if its definitions refer to something that they do not define, or may lack the internal exchanges.
 
 If the messages cannot be read or do not fit, the rest is still written. Such a backup is not recorded as the last one,
@@ -9,7 +9,7 @@ so the warning about an overdue backup measures the age of the messages.
 """
 
 import os
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -22,10 +22,11 @@ from rmqcluster import __version__
 from rmqcluster.backups.deciding import rescues
 from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.deciding.retention import is_temporary
+from rmqcluster.backups.deciding.succession import continues
 from rmqcluster.backups.message_saving import MessageOptions, MessageSource
 from rmqcluster.backups.model.batches import READABLE_TYPES, Omission, SavedQueue
 from rmqcluster.backups.model.blob import Sink
-from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory
+from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, needed_stamps
 from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.manifest import Dumped, Manifest
 from rmqcluster.backups.model.message_choice import QueueChoice
@@ -40,7 +41,6 @@ from rmqcluster.backups.storing.files.replacing import replacing
 from rmqcluster.base.commands import CONVERT
 from rmqcluster.base.suggestions import did_you_mean
 from rmqcluster.base.text import printable
-from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.broker.definitions.export import without_conversion
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKey
@@ -151,7 +151,8 @@ def take_generation(site: BackupSite, path: Path, keep: int, options: BackupOpti
         taken = _Writer(site, stream, path, options, at, contents, lacking, source, earlier).write()
         file = backups.next_path(at, is_complete=taken.is_complete)
         archive.read_back(stream, file, options.key)
-    taken = replace(taken, pruned=directory.prune(backups, file, keep, is_complete=taken.is_complete))
+    needed = needed_stamps(contents).values()
+    taken = replace(taken, pruned=directory.prune(backups, file, keep, needed, is_complete=taken.is_complete))
     return _recorded(site, taken) if taken.is_complete or previous is None else taken
 
 
@@ -291,6 +292,8 @@ def _recorded(site: BackupSite, taken: Taken) -> Taken:
     value["at"] = int(taken.manifest.at.timestamp())
     if taken.saved_queues is not None and not taken.omits(Omission.NOT_CHOSEN):
         gaps = {"queues": len(taken.gaps), "messages": sum(queue.left_out or 0 for queue in taken.gaps)}
+        if uncounted := sum(queue.left_out is None for queue in taken.gaps):
+            gaps["uncounted"] = uncounted
         value |= {"messages_at": value["at"], "gaps": gaps}
     try:
         record(site, value)
@@ -347,17 +350,6 @@ def read_losses(site: BackupSite) -> LossRecord:
 def record(site: BackupSite, value: dict[str, object]) -> None:
     """Store the record of the last backup as a global parameter in the brokers, where it survives a loss of Redis."""
     site.ask("declare", {"global_parameters": [{"name": BACKUP_PARAMETER, "value": value}]})
-
-
-def continues(contents: Inventory, cluster_ids: Collection[str]) -> bool:
-    """Tell whether this cluster's backup may succeed the backups of the clusters with these ids.
-
-    It may if it is one of them, if it was restored from one, or if no id is known. After a disaster, cron may run
-    before the operator restores, and must not replace the good backup with that of an empty cluster.
-    """
-    former_id = contents.parameter(PARAMETER).get("former_id")  # from before a `recover`
-    own_ids = (contents.cluster_id, former_id, contents.parameter(BACKUP_PARAMETER).get("continues"))
-    return not any(cluster_ids) or any(cluster_id in own_ids for cluster_id in cluster_ids if cluster_id)
 
 
 def _database(site: BackupSite, contents: Inventory, *, with_tasks: bool, had_tasks: bool) -> _DumpSource:

@@ -196,7 +196,7 @@ def test_a_row_that_is_refused_unforeseen_costs_only_what_needs_it(broker, run, 
     loaded = add_tasks()
     broker.found("second", "4.3.6")
     broker.plugins, broker.refused_names, broker.ignored_names = ["rabbitmq_shovel"], {"inner", "q7", "move"}, {"q9"}
-    code, said = run(*RESTORE)
+    code, said = run(*RESTORE, "--take-over")
 
     assert (code, loaded, continues(broker)) == (1, [b"tasks"], None)
     assert (len(broker.definitions["queues"]), broker.definitions["bindings"]) == (39, ROUTES[2:])

@@ -6,7 +6,14 @@ from datetime import UTC, datetime
 import pytest
 
 from rmqcluster.backups.model.batches import POSITION, Batch, SavedQueue, read_batches
-from rmqcluster.backups.model.contents import BACKUP_PARAMETER, RESTORE_PARAMETER, is_unfinished, parse_contents
+from rmqcluster.backups.model.contents import (
+    BACKUP_PARAMETER,
+    NEEDED_PARAMETER,
+    RESTORE_PARAMETER,
+    is_unfinished,
+    needed_stamps,
+    parse_contents,
+)
 from rmqcluster.backups.model.manifest import Manifest
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading.site import BackupSite
@@ -15,7 +22,7 @@ from rmqcluster.backups.restoring.batch_source import BatchSource
 from rmqcluster.backups.restoring.message_restoring import RestoreOptions
 from rmqcluster.backups.restoring.restore_plan import check_unoccupied, plan_restore
 from rmqcluster.destinations.storage import StorageFailed
-from rmqcluster.errors import CommandFailed
+from rmqcluster.errors import CommandFailed, OperationRefused
 from tests.support.backup_rig import NODES, MemoryBroker, queue
 
 PLUGINS = ["rabbitmq_management", "rabbitmq_shovel", "rabbitmq_federation"]
@@ -45,6 +52,10 @@ class MemoryBackup:
         self.damaged = None
         self.failure = CommandFailed("a pack is damaged")
         self.fetched = 0
+        self.is_there = True
+
+    def exists(self):
+        return self.is_there
 
     def count_messages(self):
         return [3, 3]
@@ -128,19 +139,34 @@ def target():
 
 
 def test_the_mark_comes_first_and_the_movers_start_after_the_messages(backup, target):
-    assert target.restore(backup) is None
+    assert target.restore(backup, takes_over=True) is None
 
     mark = RESTORE_PARAMETER
-    assert target.steps[:3] == [mark, "hold", "held session"]
-    assert target.steps[-6:] == ["write", "onward", "site", BACKUP_PARAMETER, mark, "forget"]
+    assert target.steps[:5] == [NEEDED_PARAMETER, mark, BACKUP_PARAMETER, "hold", "held session"]
+    assert target.steps[-7:] == ["write", "onward", "site", BACKUP_PARAMETER, mark, "forget", NEEDED_PARAMETER]
     assert target.messages == {"mails": b"abc", "orders": b"123"}
     assert target.state() == (False, "first")
 
 
 def test_a_policy_waits_for_the_messages_if_its_upstream_exists(backup, target):
     target.broker.declare(parameters=[UPSTREAM])
-    target.restore(backup)
+    target.restore(backup, takes_over=True)
     assert target.steps.index("federate") > target.steps.index("write")
+
+
+@pytest.mark.parametrize(("cluster_id", "starts"), [("first", True), ("second", False)])
+def test_without_a_takeover_only_the_backup_s_own_cluster_starts_its_movers(backup, target, cluster_id, starts):
+    target.broker.found(cluster_id)
+    assert target.restore(backup) is None
+    assert ({"onward", "site"} <= set(target.steps), "parameters" in target.broker.definitions) == (starts, starts)
+    assert target.messages == {"mails": b"abc", "orders": b"123"}
+
+
+def test_a_point_that_was_removed_while_the_plan_was_read_changes_nothing(backup, target):
+    backup.is_there = False
+    with pytest.raises(OperationRefused, match="has just been removed"):
+        target.restore(backup)
+    assert (set(target.steps), needed_stamps(target.site.contents())) == ({NEEDED_PARAMETER}, {})
 
 
 def test_a_plan_fetches_no_message_and_a_restore_each_one_once(backup, target):
@@ -166,7 +192,7 @@ def test_a_restore_of_one_queue_neither_marks_nor_continues(backup, target):
 def test_damage_fails_only_its_queue_and_leaves_the_restore_unfinished(backup, target):
     backup.damaged = b"b"
 
-    error = target.restore(backup)
+    error = target.restore(backup, takes_over=True)
 
     assert "/fog mails (a pack is damaged)" in str(error)
     assert target.messages == {"mails": b"a", "orders": b"123"}
@@ -174,6 +200,7 @@ def test_damage_fails_only_its_queue_and_leaves_the_restore_unfinished(backup, t
     backup.damaged = None
     assert target.restore(backup) is None
     assert (target.messages, target.state()) == ({"mails": b"abc", "orders": b"123"}, (False, "first"))
+    assert "onward" in target.steps
 
 
 def test_an_unfinished_restore_is_given_up_only_with_consent(broker, run):

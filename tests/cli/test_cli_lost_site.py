@@ -269,7 +269,7 @@ def test_a_restore_that_another_command_has_ended_is_not_continued(site, monkeyp
         patch.setattr(restore_progress, "end", lambda: None)
         run([*site.words, "--yes"])
     source = SimpleNamespace(backup=SimpleNamespace(directory=None))
-    monkeypatch.setattr(restore.WantedBackup, "opened", lambda *_: nullcontext(SimpleNamespace(source=source)))
+    monkeypatch.setattr(restore.WantedBackup, "opened", lambda *_, **__: nullcontext(SimpleNamespace(source=source)))
 
     for more, is_unfinished in ((["--plan"], True), (["--only", "tasks"], True), ([], False)):
         assert (run(["restore", *more]), restore_progress.MARK.exists()) == (0, is_unfinished)

@@ -32,6 +32,9 @@ class Dated(Protocol):
     @property
     def label(self) -> str: ...
 
+    @property
+    def cluster_id(self) -> str: ...
+
 
 D = TypeVar("D", bound=Dated)
 
@@ -64,6 +67,13 @@ def _of_second(backups: Sequence[D], moment: datetime) -> list[D]:
     return [backup for backup in backups if backup.at.replace(microsecond=0) == moment]
 
 
+def without_successors(backups: Sequence[D], own_ids: Collection[str], until: datetime | None) -> list[D]:
+    """Leave out the backups that other clusters have added after this one's, unless `until` is the second of one."""
+    first = next((place for place, backup in enumerate(backups) if backup.cluster_id in own_ids), len(backups))
+    named = _of_second(backups, until) if until else []
+    return [*backups[:first], *(each for each in backups[first:] if each.cluster_id in own_ids or each in named)]
+
+
 def for_queues(
     backups: Sequence[Candidate],
     present: Candidate,
@@ -71,22 +81,27 @@ def for_queues(
     until: datetime | None,
     refills: Collection[Refill],
     own_ids: Collection[str],
+    begun: float | None,
 ) -> BackupOffer:
     """Choose among `backups`, which has the oldest first. Raises OperationRefused or WrongArgument.
 
     `present` is the running cluster, `until` the time that the operator has asked for, and `refills` the losses that
-    have been undone. Only backups with one of the cluster's `own_ids` can undo a loss.
+    have been undone. Only backups with one of the cluster's `own_ids` can undo a loss. `begun` is the stamp of the
+    backup from which a restore of these queues is unfinished.
     """
+    all_rescues = rescues.find(rescues.as_seen_by(own_ids, backups), present)
+    backups = without_successors(backups, own_ids, until)
     chosen = _chosen_queues(backups, choice)
-    own = [backup for backup in backups if backup.cluster_id in own_ids]
-    found = [rescue for rescue in rescues.find(own, present) if rescue.queue in chosen]
-    chooser = _Chooser(backups, choice, found, refills)
+    found = [rescue for rescue in all_rescues if rescue.queue in chosen]
+    chooser = _Chooser(backups, choice, found, refills, next((each for each in backups if each.stamp == begun), None))
     groups = [{queue} for queue in sorted(chosen)] if choice.names else [chosen]
     offers = [chooser.latest(group) if until is None else chooser.at(until, group) for group in groups]
     backup = offers[0].backup
     if any(offer.backup is not backup for offer in offers):
         raise refusal(f"the messages of {_names(chosen)} are in different backups. Restore one queue at a time")
     lines = [*(line for offer in offers for line in offer.lines), *list(chooser.notes(backup, chosen))[:NOTES_MAX]]
+    if backup.cluster_id not in own_ids:
+        lines.append(f"note: this is the backup of another cluster, {printable(backup.cluster_id[:8])}")
     lost_since = {rescue.queue for rescue in found if chooser.follows(rescue, backup)}
     emptied = frozenset(queue for queue in lost_since if refill(backup, queue) not in refills)
     later = backups[backups.index(backup) + 1 :]
@@ -112,15 +127,18 @@ class _Chooser:
     choice: QueueChoice
     found: Sequence[Rescue]  # the earliest first
     refills: Collection[Refill]
+    begun: Candidate | None  # An unfinished restore goes on from it, since later backups have the half-restored queue.
 
     def follows(self, rescue: Rescue, backup: Candidate) -> bool:
         """Tell whether this loss is known to have come after the backup."""
-        return rescue.witness is not None and self.backups.index(rescue.witness) >= self.backups.index(backup)
+        return rescue.witness in self.backups[self.backups.index(backup) :]
 
     def latest(self, queues: Collection[QueueName]) -> BackupOffer:
         """Offer the backup from before the queues' latest loss or, without one, the last that has their messages."""
         if losses := [rescue for rescue in self.found if rescue.queue in queues]:
             return self._before(losses, queues)
+        if self.begun is not None:
+            return BackupOffer(self.begun, (f"A restore of {_names(queues)} from this backup is unfinished.",))
         if (backup := self._last_with_messages(queues)) is None:
             raise refusal(f"no backup has any message of {_names(queues)}")
         why = f"No purge of {_names(queues)} is known. This is the last backup with messages for it."
@@ -168,16 +186,15 @@ class _Chooser:
             if rescue.at > last.at - INCIDENT_SECONDS
             and (rescue is last or rescue.backup is None or refill(rescue.backup, rescue.queue) not in self.refills)
         ]
-        rescue = max(reversed(incident), key=lambda rescue: rescue.messages)
+        begun = [rescue for rescue in incident if self.begun and rescue.backup is self.begun]
+        rescue = max(reversed(begun or incident), key=lambda rescue: rescue.messages)
         if rescue.backup is None:
             other = rescue.second_best or self._last_with_messages(queues)
             if other is None:
                 raise refusal(f"{_what_happened(rescue)}, and no backup has any of its messages")
-            why = (
-                "the last backup before that could not save it"
-                if rescue.second_best
-                else "no backup that was found has those messages"
-            )
+            why = "no backup that was found has those messages"
+            if rescue.second_best:
+                why = "the last backup before that could not save it"
             raise refusal(
                 f"{_what_happened(rescue)}, and {why}. {self._instead(other, queues)}\n"
                 "Those may have been consumed long ago"

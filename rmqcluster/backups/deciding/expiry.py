@@ -70,18 +70,23 @@ def _begins(period_seconds: int, before: PointSummary | None, point: PointSummar
 
 
 def crowded_out(
-    needs: Mapping[int, Collection[str]], sizes: Mapping[str, int], newest: PointSummary, limit_bytes: int
+    needs: Mapping[int, Collection[str]],
+    sizes: Mapping[str, int],
+    newest: PointSummary,
+    limit_bytes: int,
+    needed: Collection[int] = (),
 ) -> set[int]:
     """Return the points that have to go, so that the objects which the others need take at most `limit_bytes`.
 
-    `needs` has the names of each point's objects. The oldest points go first, the protected ones last, and the newest
-    never. A point stays if its going would not be needed after all, as when it shares its packs with one that stays.
+    `needs` has the names of each point's objects. The oldest points go first, and the protected ones last. The newest
+    never goes, nor do those that are `needed` by a restore. A point stays if its going would not help after all, as
+    when it shares its packs with one that stays.
     """
     users = Counter(name for names in needs.values() for name in names)
     used_bytes = sum(sizes.get(name, 0) for name in users)
     last = protected(newest)
     going = []
-    for number in sorted(needs.keys() - {newest.number}, key=lambda number: (number in last, number)):
+    for number in sorted(needs.keys() - {newest.number, *needed}, key=lambda number: (number in last, number)):
         if used_bytes <= limit_bytes:
             break
         going.append(number)

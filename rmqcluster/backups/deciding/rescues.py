@@ -12,7 +12,7 @@ that has shrunk by more than half count as a loss.
 """
 
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
@@ -91,10 +91,19 @@ class Rescue:
         return max(0, self.messages - max(0, (self.loss.messages or 0) - later_entries))
 
 
+def as_seen_by(own_ids: Collection[str], backups: Iterable[Candidate]) -> list[Candidate]:
+    """Return the backups with those of other clusters as having read nothing.
+
+    They undo no loss of this cluster. But they show that it has made no backups for a while, so its last may be old.
+    """
+    unread = LossRecord(since=0)
+    return [each if each.cluster_id in own_ids else replace(each, queues=None, record=unread) for each in backups]
+
+
 def find(backups: Sequence[Candidate], present: Candidate) -> list[Rescue]:
     """Return a rescue for each loss up to `present`, the earliest first.
 
-    `backups` must have the oldest first, and be of the same cluster as `present`.
+    `backups` must have the oldest first, and be of the same cluster as `present`, or come from `as_seen_by`.
     """
     knowing = (*backups, present)
     losses = {loss.id: loss for candidate in knowing for loss in candidate.record.losses}.values()
@@ -151,7 +160,7 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
     witness = _latest(loss, [backup for backup in backups if backup in lasts])
     stamps = {backup.stamp for backup in backups}
     expired = [each.listed_at for each in written.values() if each.stamp is not None and each.stamp not in stamps]
-    listed_at = witness and _listed_at(witness, loss)
+    listed_at = _listed_at(witness, loss) if witness else None
     if witness is None or any(other is None or listed_at is None or other > listed_at for other in expired):
         return Rescue(queue, loss.at, None, loss)
     having_read = (backup for backup in backups[backups.index(witness) :: -1] if backup.count(queue) is not None)
@@ -172,9 +181,13 @@ def _latest(loss: PlacedLoss, lasts: Sequence[Candidate]) -> Candidate | None:
 
 def _last_before(loss: PlacedLoss, series: Sequence[Candidate]) -> Candidate | None:
     last = None
-    is_past = False
+    is_past = has_existed = False
     for backup in series:
         is_before = _is_before(backup, loss)
+        is_same = _is_same_queue(backup, loss)
+        if has_existed and backup.queues is not None and (is_same is False or _saved(backup, loss) is None):
+            is_before = False  # That queue is gone, whether or not the brokers had reported it yet.
+        has_existed = has_existed or bool(is_same)
         is_past = (is_past or loss.id in backup.loss_ids) if is_before is None else not is_before
         if not is_past and (is_before or backup.is_watched or backup.stamp < loss.at):
             last = backup

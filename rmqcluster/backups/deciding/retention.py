@@ -10,7 +10,7 @@ bounded even if an application purges every day.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
@@ -80,8 +80,13 @@ class RetentionPlan:
     foreign: list[BackupGeneration] = field(default_factory=list)  # not known to be of this cluster
 
 
-def decide(new: BackupGeneration, earlier: Sequence[BackupGeneration], keep: int) -> RetentionPlan:
-    """Decide which `earlier` generations expire now that `new` exists. `earlier` must have the newest first."""
+def decide(
+    new: BackupGeneration, earlier: Sequence[BackupGeneration], keep: int, needed: Collection[float] = ()
+) -> RetentionPlan:
+    """Decide which `earlier` generations expire now that `new` exists. `earlier` must have the newest first.
+
+    `needed` are the Unix times of those that an unfinished restore needs.
+    """
     plan = RetentionPlan()
     kept = [new]
     before_losses = _before_losses(new, [other for other in earlier if other.cluster_id == new.cluster_id], keep)
@@ -94,7 +99,7 @@ def decide(new: BackupGeneration, earlier: Sequence[BackupGeneration], keep: int
             kept.append(generation)
         elif len(kept) < keep or len(list(islice(successors, keep))) < keep:
             kept.append(generation)
-        else:
+        elif generation.at.timestamp() not in needed:
             (plan.pinned if generation.candidate in before_losses else plan.expired).append(generation)
     return plan
 

@@ -1,17 +1,16 @@
-"""Decides whether a point may be written, what it lacks, and which earlier points must stay because of it. Pure."""
+"""Decides what a point lacks, and which earlier points must stay because of it. Pure."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 
 from rmqcluster.backups.deciding.rescues import Candidate, Rescue
 from rmqcluster.backups.model.batches import Omission, SavedQueue
-from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, QueueName, is_unfinished
+from rmqcluster.backups.model.contents import Inventory, QueueName, needed_stamps
 from rmqcluster.backups.model.exported import Exported
 from rmqcluster.backups.model.held import HeldQueue
 from rmqcluster.backups.model.summary import Pin, PointSummary
 from rmqcluster.base.text import listed, printable
-from rmqcluster.broker.definitions.desired import PARAMETER
-from rmqcluster.cluster.core.points import Gap, GapKind, Obstacle, ObstacleKind
+from rmqcluster.cluster.core.points import Gap, GapKind
 from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 
@@ -24,35 +23,15 @@ UNSAVED = (Omission.FAILED, Omission.NOT_CHOSEN)
 History = Mapping[int, Sequence[SavedQueue]]  # what each of some points has of some queues
 
 
-def obstacle(inventory: Inventory, points: Sequence[PointSummary] = ()) -> Obstacle | None:
-    """Return why this cluster must neither add to these points nor expire them, or None if it may.
-
-    A restored cluster continues the points of the one that it was restored from, until a later one takes over in turn.
-    So does one whose restore was given up, and one to which `recover` has given a new id.
-    """
-    if not inventory.cluster_id:
-        return Obstacle(ObstacleKind.BLANK)
-    if is_unfinished(inventory):
-        return Obstacle(ObstacleKind.RESTORING)
-    if not points or points[-1].cluster_id == inventory.cluster_id:
-        return None
-    record = inventory.parameter(BACKUP_PARAMETER)
-    continued = (record.get("continues"), record.get("abandoned"), inventory.parameter(PARAMETER).get("former_id"))
-    writers = [point.cluster_id for point in points]
-    if writers[-1] in continued or (inventory.cluster_id not in writers and any(each in writers for each in continued)):
-        return None
-    return Obstacle(ObstacleKind.FOREIGN, f"cluster {writers[-1][:8]}")
-
-
 def detail(text: object) -> str:
     """Return a text as it may go into the record."""
     return printable(str(text), DETAIL_CHARACTERS)
 
 
-def queue_gaps(queues: Sequence[SavedQueue], version: str) -> Iterator[Gap]:
+def queue_gaps(queues: Sequence[SavedQueue], inventory: Inventory) -> Iterator[Gap]:
     """Yield the gaps that the queues' omissions make. A classic queue that is known to be empty makes none."""
-    if not MESSAGE_BACKUPS.works_on(version):
-        yield Gap(GapKind.SERIES, detail(f"they cannot be read on RabbitMQ {version}"))
+    if not MESSAGE_BACKUPS.works_on(inventory.version):
+        yield Gap(GapKind.SERIES, detail(f"they cannot be read on RabbitMQ {inventory.version}"))
         return
     kinds = {
         Omission.FAILED: GapKind.UNREADABLE,
@@ -65,7 +44,10 @@ def queue_gaps(queues: Sequence[SavedQueue], version: str) -> Iterator[Gap]:
             omitted.sort(key=lambda queue: -(queue.left_out or 0))
             names = listed(tuple(printable(queue.name, 40) for queue in omitted), NAMES_SHOWN)
             text = names + (f": {omitted[0].problem}" if omitted[0].problem else "")
-            yield Gap(kind, detail(text), len(omitted), sum(queue.left_out or 0 for queue in omitted))
+            if kind is GapKind.TOO_LARGE and needed_stamps(inventory):
+                text += "; a restore keeps its point there until it has ended, or is given up with restore --abandon"
+            counts = [queue.left_out for queue in omitted if queue.left_out is not None]
+            yield Gap(kind, detail(text), len(omitted), sum(counts), len(omitted) - len(counts))
 
 
 def definition_gaps(exported: Exported, undefined: Collection[QueueName]) -> Iterator[Gap]:
@@ -88,7 +70,7 @@ def disappearances(
         is_gone = new is None or new.saved.type != old.saved.type or _is_other_incarnation(old, new)
         if is_gone and old.key not in deleted and (old.saved.messages or old.saved.omission in UNSAVED):
             facts = (LossKind.DELETION, at.timestamp(), *old.key, old.saved.messages or None)
-            yield PlacedLoss(f"{at.timestamp()} {number}", *facts, account="", node="", replicas=old.replicas)
+            yield PlacedLoss(f"{at.timestamp()} {number}", *facts, account="", node="", replicas=old.saved.replicas)
 
 
 def _is_other_incarnation(old: HeldQueue, new: HeldQueue) -> bool:

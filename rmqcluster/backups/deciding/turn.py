@@ -77,15 +77,20 @@ class InstanceTurn:
         with self._lock:
             self.record = self.record and replace(self.record, **changes)
 
+    def own_record(self) -> PointsRecord:
+        """Raises TurnLost."""
+        if (record := self.record) is None:
+            raise TurnLost("another instance has taken over")
+        return record
+
     def renew(self, swap: Swap) -> None:
         """Write our record again. Raises TurnLost."""
         with self._lock:
-            if self.record is None:
-                raise TurnLost("another instance has taken over")
-            self._write("", self.record, swap)
+            self._write("", self.own_record(), swap)
 
     def _write(self, expected: str, record: PointsRecord, swap: Swap) -> None:
-        record = replace(record, renewed_at=round(self._unix_seconds(), 3))
+        now = round(self._unix_seconds(), 3)
+        record = replace(record.no_later_than(now), renewed_at=now)
         current = swap(expected, record)
         self._is_starting = False
         self._seen = None

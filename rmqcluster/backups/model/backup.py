@@ -27,6 +27,9 @@ class Backup(Protocol):
     def checksum(self) -> str:
         """Tells it from every other backup, so that an interrupted restore continues only from the same one."""
 
+    def exists(self) -> bool:
+        """Tell whether it has not been removed since it was opened. Raises CommandFailed."""
+
     def batches(self, queues: Collection[int] | None = None) -> Iterator[Batch]:
         """Yield the batches of all queues, or of those with these numbers, always in the same order.
 

@@ -17,10 +17,13 @@ from rmqcluster.broker.definitions.wanted_rows import CLUSTER_NAME
 
 # The global parameter that records the last backup. "at" is its Unix time, "messages_at" that of the last one with
 # the messages of all queues, and "continues" is the id of the cluster whose backup was restored here.
-# "abandoned" is that id if the restore was given up: restore points then go on, but no backup file is replaced.
+# "abandoned" is that id if the restore was given up: local points then go on, but no backup file is replaced.
+# For "takeover", see `succession.py`.
 BACKUP_PARAMETER = "rmqcluster_backup"
 # A global parameter. "of" is the id of the backup's cluster, and "at" the backup's Unix time. It is empty afterwards.
 RESTORE_PARAMETER = "rmqcluster_restoring"
+# A global parameter. For each restore that has not ended, it has the stamp of its backup. See `restore_mark.py`.
+NEEDED_PARAMETER = "rmqcluster_needed_backups"
 COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")  # for reports and retention
 # The fields of a row that hold names.
 _NAMING = ("vhost", "name", "user", "exchange", "source", "destination", "destination_type")
@@ -164,3 +167,9 @@ def _is_ring(ring: object) -> bool:
 def is_unfinished(contents: Inventory) -> bool:
     """Tell whether a whole restore has begun in this cluster, and has not ended. This reads only global parameters."""
     return bool(contents.parameter(RESTORE_PARAMETER))
+
+
+def needed_stamps(contents: Inventory) -> dict[str, float]:
+    """Return the Unix time of the backup that each running or unfinished restore needs, by that restore's subject."""
+    rows = contents.parameter(NEEDED_PARAMETER).items()
+    return {subject: stamp for subject, stamp in rows if isinstance(stamp, (int, float))}

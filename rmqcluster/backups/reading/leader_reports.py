@@ -119,7 +119,9 @@ class QueueReading:
         )
         held = self._stream(held, listing) if held.saved.type == "stream" else self._quorum(held, listing, store)
         listed_at = None if held.saved.type == "stream" else listing.get("read_to", held.read_to)
-        return replace(held, saved=replace(self._described(held), replicas=held.replicas, listed_at=listed_at))
+        # If the queue was declared again since its replicas were located, those are the deleted one's.
+        present = self._replicas if listing["replica"] in self._replicas else {listing["replica"]}
+        return replace(held, saved=replace(self._described(held), replicas=tuple(sorted(present)), listed_at=listed_at))
 
     def _stream(self, held: HeldQueue, listing: Facts) -> HeldQueue:
         head = listing["head"]

@@ -160,10 +160,9 @@ def movers(planned: Iterable[Deviation], running: Inventory) -> list[Deviation]:
     return [change for change in planned if change.effect in WRITTEN and is_mover(change.section, change.row)]
 
 
-def without_movers(planned: list[Deviation], running: Inventory) -> list[Deviation]:
+def without_movers(planned: list[Deviation], running: Inventory, reason: str) -> list[Deviation]:
     """Return the deviations with every row skipped that would start a shovel or a federation link."""
     skipped = movers(planned, running)
-    reason = "a rehearsal starts no shovel or federation link"
     return [replace(change, effect=Effect.SKIP, reason=reason) if change in skipped else change for change in planned]
 
 

@@ -35,13 +35,14 @@ _BYTES_PER_SECOND = 5_000_000
 
 @dataclass(frozen=True, slots=True)
 class RestoreOptions:
-    """The options of `restore` that concern messages."""
+    """The options of `restore`, apart from those that choose a backup or its parts."""
 
     choice: QueueChoice = QueueChoice()  # noqa: RUF009 - it is frozen
     into: str | None = None  # the queue that gets the messages of the only chosen one
     adds: bool = False  # Queues that have messages may get more.
     starts_over: bool = False  # An unfinished restore is not continued.
     is_rehearsal: bool = False  # Nothing may move messages, and the cluster does not succeed the backup's.
+    takes_over: bool = False  # The cluster replaces the backup's; see `succession.py`.
 
 
 @dataclass(frozen=True, slots=True)

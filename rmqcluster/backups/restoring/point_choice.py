@@ -12,10 +12,11 @@ from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.restoring import point_reports, sources
 from rmqcluster.backups.restoring.restore_plan import DEFINITIONS, MESSAGES, TASKS
 from rmqcluster.backups.restoring.sources import RestoreSource
+from rmqcluster.backups.storing.points.objects import PACKS
 from rmqcluster.backups.storing.points.point_list import ListedPoint, PointList
 from rmqcluster.base.commands import Command
 from rmqcluster.base.moments import in_both_zones
-from rmqcluster.base.text import printable
+from rmqcluster.base.text import listed, printable
 
 
 class WantedTime(NamedTuple):
@@ -25,13 +26,17 @@ class WantedTime(NamedTuple):
     has_seconds: bool  # Only then can it name one point, as a file's name does.
 
 
-def whole(found: PointList, wanted: WantedTime | None, only: str | None, options: str = "") -> RestoreSource:
-    """Open the last point until this time, or the newest. This needs no running cluster.
+def whole(
+    found: PointList, wanted: WantedTime | None, only: str | None, options: str = "", site: BackupSite | None = None
+) -> RestoreSource:
+    """Open the last point until this time, or the newest. With a `site`, its cluster's successors are left out.
 
     Raises OperationRefused if that point has lost much of what an earlier one has, unless its exact time was given.
     `options` are the words that the advised commands have to repeat.
     """
     points = _all(found)
+    if site is not None and len({point.cluster_id for point in points}) > 1:
+        points = choosing.without_successors(points, site.contents().own_ids, wanted and wanted.moment)
     point = points[-1] if wanted is None else choosing.last_until(points, wanted.moment)
     earlier = points[: points.index(point)][::-1]
     if wanted is None or not wanted.has_seconds or point.at.replace(microsecond=0) != wanted.moment:
@@ -45,6 +50,8 @@ def whole(found: PointList, wanted: WantedTime | None, only: str | None, options
                 )
     pinned = [other for other in earlier if other.pin and only in (None, MESSAGES)][: choosing.NOTES_MAX]
     notes = [f"note: {other.label} is the last one {printable(other.pin, 200)}" for other in pinned]
+    if points[-1] is not found.points[-1]:
+        notes.append(f"note: another cluster has made later points, up to {found.points[-1].label}")
     return _opened(point, wanted, [*notes, *(f"note: it lacks {line}" for line in point_reports.gap_lines(point))])
 
 
@@ -99,4 +106,10 @@ def _opened(
     lines = (*asked, f"The backup is {point.label}, in {printable(str(point.repository), 200)}.", *notes)
     backup = point.repository.point(point.summary.number)
     fields = {"point": point_reports.point_json(point)}
-    return RestoreSource(point.label, backup, lines, fields, offer, asks=True, argument=f"--at {point.time}")
+    source = RestoreSource(point.label, backup, lines, fields, offer, asks=True, argument=f"--at {point.time}")
+    if not point.is_damaged:
+        return source
+    queues, has_tasks = backup.damaged_parts(point.repository.sizes(PACKS))
+    names = [*(printable(" ".join(queue), 120) for queue in sorted(queues)), *["the task database"] * has_tasks]
+    note = [f"note: it is DAMAGED, and lacks data of {listed(tuple(names))}"] if names else []
+    return replace(source, lines=(*lines, *note), damaged_queues=queues, has_damaged_tasks=has_tasks)

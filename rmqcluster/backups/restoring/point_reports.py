@@ -36,6 +36,7 @@ def point_json(point: ListedPoint) -> dict[str, object]:
         "directory_included": summary.has_directory,
         "gaps": [asdict(gap) for gap in summary.gaps],
         "pinned": point.pin or None,
+        "damaged": point.is_damaged,
     }
 
 
@@ -54,6 +55,8 @@ def list_lines(found: PointList, queues: Queues | None) -> Iterator[str]:
         counts = _totals(point) if queues is None else _of_queues(queues.get(point))
         rows.append((point.time, *counts, printable(str(point.repository), 120), _notes(point)))
     yield from aligned(rows)
+    if any(point.is_damaged for point in found.points):
+        yield f"A damaged point has lost objects. To see of which queues, type:  {Command('restore --at TIME --plan')}"
     yield from (f"The newest lacks {line}" for line in gap_lines(found.points[-1]))
 
 
@@ -81,4 +84,5 @@ def _of_queues(queues: Sequence[SavedQueue] | None) -> tuple[str, str]:
 
 def _notes(point: ListedPoint) -> str:
     lacking = ", ".join(printable(gap_words(replace(gap, detail=""))) for gap in point.summary.gaps)
-    return "; ".join(filter(None, (printable(point.pin, 120), lacking and f"lacks {lacking}")))
+    damage = "DAMAGED" if point.is_damaged else ""
+    return "; ".join(filter(None, (damage, printable(point.pin, 120), lacking and f"lacks {lacking}")))

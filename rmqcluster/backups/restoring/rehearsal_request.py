@@ -73,6 +73,9 @@ class _RelayedBackup:
         flags = (contents.internal_exchanges_included, contents.is_exact, True)
         self.manifest = Manifest(datetime.now(UTC), contents.cluster_id, __version__, contents.version, None, *flags)
 
+    def exists(self) -> bool:
+        return True
+
     def batches(self, queues: Collection[int] | None = None) -> Iterator[Batch]:
         wanted = set(range(len(self.saved_queues)) if queues is None else queues)
         for part in iter(self._operator.read, b""):

@@ -1,25 +1,48 @@
-"""The mark of an unfinished restore, which the brokers hold from a whole restore's first change until its end.
+"""The marks of unfinished restores, which the brokers hold from a restore's first change until its end.
 
-A half-restored cluster must not be taken for the real one, so no restore point is written or expired while it is set.
+A half-restored cluster must not be taken for the real one, so no restore point is written or expired during a whole
+restore. Any restore also marks its backup as *needed*, which keeps that from being removed, even to make room.
 """
 
+import hashlib
+import json
 from typing import TYPE_CHECKING
 
-from rmqcluster.backups.model.contents import RESTORE_PARAMETER
+from rmqcluster.backups.model.contents import NEEDED_PARAMETER, RESTORE_PARAMETER, needed_stamps
+from rmqcluster.backups.model.message_choice import QueueChoice
 
 if TYPE_CHECKING:
     from rmqcluster.backups.reading.site import BackupSite
 
+OF_TASKS = "tasks"  # the subject of a restore without messages
+
 
 def put(site: "BackupSite", cluster_id: str, at: int) -> None:
     """Mark the cluster as being restored from the backup that was taken of `cluster_id` at this Unix time."""
-    _store(site, {"of": cluster_id, "at": at})
+    _store(site, RESTORE_PARAMETER, {"of": cluster_id, "at": at})
 
 
 def clear(site: "BackupSite") -> None:
     """Remove the mark, because the restore has ended or the operator has given it up."""
-    _store(site, {})
+    _store(site, RESTORE_PARAMETER, {})
 
 
-def _store(site: "BackupSite", value: dict[str, object]) -> None:
-    site.ask("declare", {"global_parameters": [{"name": RESTORE_PARAMETER, "value": value}]})
+def subject(choice: QueueChoice, into: str | None = None) -> str:
+    """Name what a restore of messages is about. A later restore of the same takes the place of an unfinished one."""
+    return hashlib.sha256(json.dumps([sorted(set(choice.names)), choice.vhost, into]).encode()).hexdigest()[:16]
+
+
+def need(site: "BackupSite", of: str, stamp: float | None) -> None:
+    """Mark the backup of this Unix time as needed by the restore with the subject `of`, or with None release it."""
+    stamps = needed_stamps(site.contents())
+    if stamps.get(of) != stamp:
+        changed = {**stamps, of: stamp}
+        _store(site, NEEDED_PARAMETER, {name: value for name, value in changed.items() if value is not None})
+
+
+def release_all(site: "BackupSite") -> None:
+    _store(site, NEEDED_PARAMETER, {})
+
+
+def _store(site: "BackupSite", name: str, value: dict[str, object]) -> None:
+    site.ask("declare", {"global_parameters": [{"name": name, "value": value}]})

@@ -7,13 +7,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from rmqcluster.backups.deciding import succession
 from rmqcluster.backups.model.backup import Backup
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, QueueName, is_unfinished
 from rmqcluster.backups.model.manifest import Dumped
 from rmqcluster.backups.reading.brokers import EXACT_ROWS, EXCHANGE_TYPES
 from rmqcluster.backups.reading.database import DatabaseFacts, TaskDatabase
 from rmqcluster.backups.reading.site import BackupSite
-from rmqcluster.backups.restoring import consequences, differences, message_restoring
+from rmqcluster.backups.restoring import consequences, differences, message_restoring, restore_mark
 from rmqcluster.backups.restoring.consequences import Consequence
 from rmqcluster.backups.restoring.differences import (
     WRITTEN,
@@ -54,6 +55,7 @@ class RestorePlan:
     messages: MessagePlan | None = None  # None if none are restored
     movers: Sequence[Deviation] = ()  # those of `deviations` that are written only after the messages
     options: RestoreOptions = RestoreOptions()  # noqa: RUF009 - it is frozen
+    is_copy: bool = False  # It restores the definitions of another cluster, without replacing that one.
 
     @property
     def has_definitions(self) -> bool:
@@ -63,6 +65,13 @@ class RestorePlan:
     def is_whole(self) -> bool:
         """Whether the operator has asked for all of the backup."""
         return self.only is None and self.options.choice.is_everything
+
+    @property
+    def subject(self) -> str | None:
+        """What it marks its backup as needed for, or None if it has read all that it needs."""
+        if self.messages:
+            return restore_mark.subject(self.options.choice, self.options.into)
+        return restore_mark.OF_TASKS if self.database else None
 
     @property
     def refused(self) -> list[Deviation]:
@@ -122,13 +131,15 @@ def plan_restore(
     if only == TASKS and dumped is None:
         raise _refusal(f"{file} has no task database")
     messages = None
+    is_copy = False
     if only == MESSAGES:
         if backup.saved_queues is None:
             raise _refusal(f"{file} was written without messages. Choose another backup")
         messages = _of_messages(site, backup, site.contents(), options, None)
     elif only != TASKS:
         running = site.contents(EXACT_ROWS, EXCHANGE_TYPES)
-        differing, side_effects = _of_brokers(site, backup.contents, running, options)
+        is_copy = not options.takes_over and succession.is_copy(running, backup.manifest.cluster_id)
+        differing, side_effects = _of_brokers(site, backup.contents, running, options, is_copy=is_copy)
         replicas = missing_replicas(backup.contents, running)
         _check_members(
             running, {deviation.section for deviation in differing if deviation.effect in WRITTEN}, grows=bool(replicas)
@@ -139,7 +150,9 @@ def plan_restore(
             movers = differences.movers(differing, running)
             if is_unfinished(running) and has_tasks_of(running, backup):
                 dumped = None  # Loading them again would drop the tasks that were submitted since.
-    planned = RestorePlan(only, differing, replicas, None, None, skip_refused, side_effects, messages, movers, options)
+    planned = RestorePlan(
+        only, differing, replicas, None, None, skip_refused, side_effects, messages, movers, options, is_copy
+    )
     if only in (DEFINITIONS, MESSAGES) or dumped is None:
         return planned
     database = site.database()
@@ -186,7 +199,7 @@ def has_tasks_of(running: Inventory, backup: Backup) -> bool:
 
 
 def _of_brokers(
-    site: BackupSite, saved: Inventory, running: Inventory, options: RestoreOptions
+    site: BackupSite, saved: Inventory, running: Inventory, options: RestoreOptions, *, is_copy: bool
 ) -> tuple[list[Deviation], list[Consequence]]:
     """Return the definitions that differ from the backup, and the side effects of restoring them."""
     # During a conversion a queue may be absent for a moment, and only the conversion may declare it.
@@ -194,7 +207,10 @@ def _of_brokers(
         raise _refusal(conversion_obstacle())
     planned = deviations(saved, running, site.ask("plugins", None))
     if options.is_rehearsal:
-        planned = differences.without_movers(planned, running)
+        planned = differences.without_movers(planned, running, "a rehearsal starts no shovel or federation link")
+    elif is_copy:
+        reason = "it would take another cluster's messages. If this cluster replaces that one, add: --take-over"
+        planned = differences.without_movers(planned, running, reason)
     limited_vhosts = {limit.vhost for limit in consequences.new_limits(running, planned)}
     queues = [(vhost, name) for vhost, name in running.queues if vhost in limited_vhosts]
     backlogs = site.backlogs(queues) if queues and running.is_exact else {}

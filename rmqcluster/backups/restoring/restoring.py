@@ -8,10 +8,13 @@ simply run again. The task database is not compared: each run that includes it l
 with the messages.
 """
 
+import secrets
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from datetime import UTC
 
+from rmqcluster.backups.deciding import choosing
+from rmqcluster.backups.deciding.succession import Takeover
 from rmqcluster.backups.model.backup import Backup
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, QueueName, is_unfinished
 from rmqcluster.backups.reading.site import BackupSite
@@ -60,8 +63,13 @@ def carry_out(site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callab
     """
     restored = Restored(has_messages=agreed.messages is not None)
     try:
+        if agreed.subject and (agreed.database or not agreed.is_blocked):
+            _need(site, backup, agreed.subject)
         if agreed.is_whole and (agreed.changes_brokers or agreed.database):
             restore_mark.put(site, backup.manifest.cluster_id, int(backup.manifest.at.timestamp()))
+        if agreed.options.takes_over and (agreed.changes_brokers or agreed.database):
+            takeover = Takeover(backup.manifest.cluster_id, secrets.token_hex(8))
+            record(site, {**site.contents().parameter(BACKUP_PARAMETER), "takeover": list(takeover)})
         if agreed.messages and not agreed.is_blocked:
             message_restoring.hold_queues(site, agreed.messages)
         if agreed.changes_brokers and (rows := _before_messages(agreed)):
@@ -85,6 +93,14 @@ def carry_out(site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callab
     return restored
 
 
+def _need(site: BackupSite, backup: Backup, subject: str) -> None:
+    """Keep the backup from being removed. Raises OperationRefused if that has happened since it was opened."""
+    restore_mark.need(site, subject, backup.manifest.at.timestamp())
+    if not backup.exists():
+        restore_mark.need(site, subject, None)
+        raise choosing.refusal("that point has just been removed. Run the same command again, which chooses anew")
+
+
 def _before_messages(agreed: RestorePlan) -> list[Deviation]:
     """Return the rows to write, except for the movers."""
     later = set(map(row_key, agreed.movers))
@@ -103,6 +119,8 @@ def _restore_tasks(
     has_tasks = bool(manifest.database.schema)
     agreed.database.load(backup.dump(), has_tasks=has_tasks, taken=taken_at, overwrite=not agreed.found.is_empty)
     restored.has_tasks = True
+    if agreed.subject == restore_mark.OF_TASKS:
+        restore_mark.need(site, agreed.subject, None)
     if agreed.only is None:
         # Note whose tasks these are, so that a later run can complete this restore without loading them again.
         record(site, {**site.contents().parameter(BACKUP_PARAMETER), "tasks_of": int(manifest.at.timestamp())})
@@ -114,6 +132,8 @@ def _end(site: BackupSite, backup: Backup, agreed: RestorePlan) -> None:
         _continue_backups(site, backup, agreed.only)
     if agreed.messages:
         message_restoring.forget_positions(site, agreed.messages)
+    if agreed.messages and agreed.subject:
+        restore_mark.need(site, agreed.subject, None)
 
 
 def _leaves_nothing(backup: Backup, agreed: RestorePlan) -> bool:
@@ -171,7 +191,7 @@ def _continue_backups(site: BackupSite, backup: Backup, only: str | None) -> Non
     if only is None or manifest.database is None or has_tasks_of(running, backup):
         last_backup_at = backup_record.get("at")
         at = max(int(manifest.at.timestamp()), last_backup_at if isinstance(last_backup_at, int) else 0)
-        kept = {name: value for name, value in backup_record.items() if name == "messages_at"}
+        kept = {name: value for name, value in backup_record.items() if name in ("messages_at", "takeover")}
         record(site, {**kept, "at": at, "continues": manifest.cluster_id})
         if is_unfinished(running):
             restore_mark.clear(site)

@@ -13,14 +13,16 @@ from rmqcluster.backups.deciding.choosing import BackupOffer, Refill
 from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.model.backup import Backup
 from rmqcluster.backups.model.batches import Omission, SavedQueue
-from rmqcluster.backups.model.contents import BACKUP_PARAMETER, QueueName
+from rmqcluster.backups.model.contents import BACKUP_PARAMETER, QueueName, needed_stamps
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading.site import BackupSite
-from rmqcluster.backups.restoring import missing_queues
-from rmqcluster.backups.restoring.restore_plan import DEFINITIONS, MESSAGES, TASKS
+from rmqcluster.backups.restoring import missing_queues, restore_mark
+from rmqcluster.backups.restoring.restore_plan import DEFINITIONS, MESSAGES, TASKS, RestorePlan
 from rmqcluster.backups.storing.files import archive, directory
+from rmqcluster.base.commands import Command
 from rmqcluster.base.text import listed, printable
 from rmqcluster.deploy.backups.keys import BackupKey
+from rmqcluster.errors import CommandFailed
 
 REFILLS_MAX = 200
 UNAUTHENTICATED = "note: this file is not encrypted, so nothing shows who wrote it. Restore it only if you trust it"
@@ -37,6 +39,17 @@ class RestoreSource:
     offer: BackupOffer | None = None  # set if it was chosen for some queues
     asks: bool = False  # The operator has not named it, and may have expected another.
     argument: str = ""  # what names it after `restore`, if the same command could choose another next time
+    damaged_queues: frozenset[QueueName] = frozenset()
+    has_damaged_tasks: bool = False
+
+    def require_intact(self, planned: RestorePlan) -> None:
+        """Raise CommandFailed if the plan needs something that the backup is known to have lost."""
+        queues = {target.saved.key for target in (planned.messages.targets if planned.messages else ())}
+        if queues & self.damaged_queues or (planned.database and self.has_damaged_tasks):
+            raise CommandFailed(
+                f"{self.name} is damaged, as noted above, so this restore would be incomplete. Put the missing objects "
+                f"back, or choose another point with --at. See:  {Command('backup list')}"
+            )
 
 
 @contextmanager
@@ -98,7 +111,8 @@ def offer_for(
     """Choose the backup for these queues, minding the losses that are undone. See `choosing.for_queues`."""
     running = site.contents()
     refills = _refills(running.parameter(BACKUP_PARAMETER))
-    return choosing.for_queues(backups, now, choice, until, refills, running.own_ids)
+    begun = needed_stamps(running).get(restore_mark.subject(choice))
+    return choosing.for_queues(backups, now, choice, until, refills, running.own_ids, begun)
 
 
 def record_refill(site: BackupSite, offer: BackupOffer) -> None:

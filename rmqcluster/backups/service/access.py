@@ -3,12 +3,13 @@
 Each connection reads the settings again, so a changed secret or a new member needs no restart.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import ExitStack, closing, suppress
 from typing import Any
 
 from rmqcluster.access.broker_choice import evaluator, first_answer, members_cookie, own_first, rows_as_administrator
 from rmqcluster.access.session import Session
+from rmqcluster.backups.model.contents import Inventory, Row, needed_stamps
 from rmqcluster.backups.reading.connection import Brokers
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.broker.erlang import as_json
@@ -49,10 +50,14 @@ class BrokerAccess:
     def read_record(self) -> tuple[str, PointsRecord | None]:
         """Return the record's text, and the record if it is valid. This starts no program."""
         self.session = self._new_session()
-        rows = rows_as_administrator(self.session, "/api/global-parameters")
+        rows = self._global_parameters()
         value = next((row.get("value") for row in rows if row.get("name") == POINTS_PARAMETER), "")
         text = value if isinstance(value, str) else ""
         return text, _verified(self.session, text)
+
+    def needed_stamps(self) -> Collection[float]:
+        """Return the Unix times of the points that restores need. This works while the connection is busy."""
+        return needed_stamps(Inventory({"global_parameters": self._global_parameters()}, {})).values()
 
     def swap(self, expected: str, record: PointsRecord) -> PointsRecord | None:
         """Replace the record through the connection. See `turn.Swap`."""
@@ -69,6 +74,9 @@ class BrokerAccess:
 
         nodes = sorted(own_first(session), key=lambda node: node != self._last_node)
         return first_answer(nodes, on, if_none=_NO_BROKER, passed_over=RmqclusterError)
+
+    def _global_parameters(self) -> list[Row]:
+        return rows_as_administrator(self.session, "/api/global-parameters")
 
     def _connected(self, node: str) -> Brokers:
         with ExitStack() as on_failure:

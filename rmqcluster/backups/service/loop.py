@@ -24,6 +24,7 @@ POLL_SECONDS = 10.0  # between a standby's looks at the record
 RETRY_SECONDS = 10.0  # after a failure that has cost little
 YIELD_SECONDS = 180.0  # After failing at the destination for so long, an instance lets another host try.
 REST_SECONDS = 1.0  # after a point that has taken longer than the interval
+LOST_WARNING_SECONDS = 24 * 3600
 EXPIRY_ATTEMPTS = 3  # Once so many have failed in a row, the record says so.
 _OF_THE_DESTINATION = (StorageFailed, Damaged, NewerPointFormat, PointOvertaken, PointTooLarge)
 _LACKING_MESSAGES = (GapKind.SERIES, GapKind.TOO_LARGE, GapKind.UNREADABLE)
@@ -100,7 +101,8 @@ class BackupService:
         self._turn.note(is_yielding=False)  # A long attempt that gets ahead must keep its turn.
         try:
             self._maker = self._maker or self._new_maker()
-            self._note(self._maker.make(lambda: self._turn.renew(self._access.swap)), self._monotonic() - began)
+            made = self._maker.make(lambda: self._turn.renew(self._access.swap), self._turn.own_record())
+            self._note(made, self._monotonic() - began)
         except TurnLost:
             raise
         except Exception as error:
@@ -123,7 +125,10 @@ class BackupService:
         summary = made.summary
         at = summary.at.timestamp()
         last = LastPoint(summary.number, at, detail(self._settings.place), self._settings.is_local, summary.gaps)
-        self._turn.note(last=last, obstacle=None)
+        self._turn.note(last=last, obstacle=None, used_takeover=made.used_takeover)
+        if said := self._turn.record:
+            left = max(0, said.lost_warning_seconds - self._settings.every_seconds)
+            self._turn.note(lost_warning_seconds=left, lost_points=said.lost_points if left else 0)
         if all(gap.is_lasting for gap in summary.gaps):
             self._turn.note(complete_at=at)
         if not any(gap.kind in _LACKING_MESSAGES for gap in summary.gaps):
@@ -149,6 +154,10 @@ class BackupService:
             self._failed_expiries = 0
             self._turn.note(is_cramped=expired.is_cramped, expiry_failure="")
             self._say("expiry", "; ".join(expired.damage))
+            if expired.lost and (said := self._turn.record):
+                log.info("these points are gone or damaged: %s", ", ".join(map(str, sorted(expired.lost))))
+                lost_points = said.lost_points + len(expired.lost)
+                self._turn.note(lost_points=lost_points, lost_warning_seconds=LOST_WARNING_SECONDS)
 
     @contextmanager
     def _renewing(self) -> Iterator[None]:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from rmqcluster import __version__
-from rmqcluster.backups.deciding import rules
+from rmqcluster.backups.deciding import rules, succession
 from rmqcluster.backups.message_saving import PROPERTIES_BYTES, schedulers_queues
 from rmqcluster.backups.model.batches import READABLE_TYPES, Omission
 from rmqcluster.backups.model.contents import Inventory, QueueName
@@ -22,9 +22,11 @@ from rmqcluster.backups.service.access import BrokerAccess
 from rmqcluster.backups.service.settings import BackupServiceSettings
 from rmqcluster.backups.storing.points.draft import Draft
 from rmqcluster.backups.storing.points.point import PointContents
+from rmqcluster.backups.storing.points.repository import PointListing
 from rmqcluster.backups.storing.points.writer import Expired, PointWriter
+from rmqcluster.base.text import printable
 from rmqcluster.broker.node.purge_detector import known_losses
-from rmqcluster.cluster.core.points import Obstacle
+from rmqcluster.cluster.core.points import Obstacle, ObstacleKind, PointsRecord
 from rmqcluster.cluster.core.queues.helpers import PREFIX as HELPER_PREFIX
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 from rmqcluster.destinations.directory import DirectoryDestination
@@ -45,7 +47,8 @@ class Obstructed(RmqclusterError):
 @dataclass(frozen=True, slots=True)
 class Made:
     summary: PointSummary
-    new_pins: Sequence[Pin] = ()
+    new_pins: Sequence[Pin]
+    used_takeover: str
 
 
 class PointMaker:
@@ -57,22 +60,30 @@ class PointMaker:
         self._tasks = extras.TaskSaver(database)
         self._disks: list[DiskSpace] = []
         self._storage = open_storage(settings.destination, lambda: self._disks)
-        self._writer = PointWriter(self._storage, settings.key, settings.local_limit_bytes)
+        self._writer = PointWriter(self._storage, settings.key, settings.local_limit_bytes, access.needed_stamps)
         self._definitions = DefinitionsCache()
         self._may_expire = False
+        self._used_takeover = ""
 
     def close(self) -> None:
         self._storage.close()
 
-    def make(self, confirm_turn: Callable[[], None]) -> Made:
-        """Add a point. `confirm_turn` is called before the first write and before the last."""
+    def make(self, confirm_turn: Callable[[], None], said: PointsRecord) -> Made:
+        """Add a point. `confirm_turn` is called before the first write and before the last.
+
+        `said` is what the service has told the cluster so far.
+        """
         self._may_expire = False
+        self._used_takeover = said.used_takeover
         confirm_turn()
         brokers = self._access.brokers()
         before = self._definitions.read(self._access.session, brokers)
-        _require_leave(before.inventory)
+        self._require_leave(before.inventory)
         listing = self._writer.repository.listing()
-        _require_leave(before.inventory, listing.points)
+        self._require_leave(before.inventory, listing.points)
+        if said.last and said.last.place == rules.detail(self._settings.place):
+            self._require_points(listing)
+            self._writer.expect(said.last.number)
         self._may_expire = True
         estimates = self._estimates(brokers, before.inventory)
         draft = self._writer.begin(listing)
@@ -90,11 +101,24 @@ class PointMaker:
         except Obstructed:
             self._may_expire = False
             raise
-        return Made(summary, pins)
+        takeover = succession.takeover(before.inventory)
+        return Made(summary, pins, takeover.token if takeover else said.used_takeover)
 
     def expire(self) -> Expired | None:
         """Remove what has expired. Does nothing unless the last `make` has found that the points are this cluster's."""
         return self._writer.expire() if self._may_expire else None
+
+    def _require_leave(self, inventory: Inventory, points: Sequence[PointSummary] = ()) -> None:
+        is_local = self._settings.is_local
+        if obstacle := succession.obstacle(inventory, points, is_local=is_local, used_token=self._used_takeover):
+            raise Obstructed(obstacle)
+
+    def _require_points(self, listing: PointListing) -> None:
+        """Refuse a destination that has had points and is blank now, as the mount point of an absent share is."""
+        if not (listing.points or listing.is_labelled or self._settings.is_local):
+            advice = "If it is a share, mount it. To begin again there, run up once with BACKUP=0"
+            text = f"the points in {printable(self._settings.place, 120)} are gone. {advice}"
+            raise Obstructed(Obstacle(ObstacleKind.DESTINATION, text))
 
     def _read(
         self,
@@ -111,7 +135,7 @@ class PointMaker:
         held = cut(brokers, draft.held_queues(), draft.store, lambda key: omissions.get(key) or _of_helper(key))
         held = [queue for queue in held if not _of_helper(queue.key)]
         after = self._definitions.read(self._access.session, brokers)
-        _require_leave(after.inventory, points)
+        self._require_leave(after.inventory, points)
         # A queue that was deleted since the cut is only in the earlier reading, and a new one only in the later.
         keys = {queue.key for queue in held}
         exported = min((after, before), key=lambda reading: len(keys - reading.queues))
@@ -121,7 +145,7 @@ class PointMaker:
         has_landmark = any(row.get("name") == LANDMARK for row in inventory.rows("exchanges"))
         tasks, task_gaps = self._tasks.save(draft, is_expected=has_landmark)
         directory, directory_gaps = extras.sealed_directory(self._settings.sealed_directory)
-        gaps = [*rules.queue_gaps([queue.saved for queue in held], inventory.version)]
+        gaps = [*rules.queue_gaps([queue.saved for queue in held], inventory)]
         gaps += [*rules.definition_gaps(exported, undefined), *task_gaps, *directory_gaps]
         manifest = Manifest(
             at,
@@ -149,11 +173,6 @@ class PointMaker:
             for key, queue in survey.queues.items()
             if queue.type in READABLE_TYPES
         }
-
-
-def _require_leave(inventory: Inventory, points: Sequence[PointSummary] = ()) -> None:
-    if obstacle := rules.obstacle(inventory, points):
-        raise Obstructed(obstacle)
 
 
 def _of_helper(key: QueueName) -> Omission | None:

@@ -38,10 +38,11 @@ def settle_losses(
     told = LossRecord(tuple(fresh), since=0)
     new = Candidate.of(at, inventory.cluster_id, [queue.saved for queue in contents.queues], told)
     queues = {(loss.vhost, loss.queue) for loss in fresh}
-    stamps = [point.at.timestamp() for point in own.points]
-    for searched in (own.only(rules.candidates(own.points)), own):
+    stamps = [point.at.timestamp() for point in listing.points]
+    for searched in (listing.only(rules.candidates(listing.points)), listing):
         history = repository.queue_history(queues.__contains__, searched) if queues else {}
-        points = repository.candidates(searched, history, inventory.own_ids)
+        numbered = repository.candidates(searched, history, inventory.own_ids)
+        points = dict(zip(numbered, rescues.as_seen_by(inventory.own_ids, numbered.values()), strict=True))
         record = rescues.record_for(new, earlier, list(points.values()), set(stamps))
         witnesses = {loss.id: record.witnesses[loss.id].stamp for loss in fresh if loss.id in record.witnesses}
         if set(witnesses.values()).issubset(stamps[-rules.SEARCHED_POINTS :]):

@@ -96,7 +96,7 @@ def backup(
 def _list_points(
     deployment: AnyDeployment, keys: BackupKeys | None, address: str | None, choice: QueueChoice, *, as_json: bool
 ) -> int:
-    """Print the restore points. The exit code is DEGRADED if there is none, or if some could not be read."""
+    """Print the restore points. The exit code is DEGRADED if there is none, or if some are damaged or unread."""
     with points_of(deployment, keys, address) as found:
         queues = None if choice.is_everything else found.queues(choice, needs_vhost=False)
     if queues and choice.names:
@@ -105,7 +105,8 @@ def _list_points(
         echo_json(point_reports.list_json(found, queues))
     else:
         click.echo("\n".join(point_reports.list_lines(found, queues)))
-    return int(ExitCode.OK if found.points and not found.problems else ExitCode.DEGRADED)
+    is_sound = not found.problems and not any(point.is_damaged for point in found.points)
+    return int(ExitCode.OK if found.points and is_sound else ExitCode.DEGRADED)
 
 
 @contextmanager

@@ -96,6 +96,7 @@ def _write_directory(
         raise OperationRefused(f"refused, nothing was changed: {conflicts[0]} is in the way. Use an empty directory")
     place = saved.settings.get(HOSTS_VARIABLE) or f"this Swarm, as stack {saved.settings.get('STACK', DEFAULT_STACK)}"
     say(f"No cluster is here. The saved directory goes into {Path.cwd()}, and is deployed on {place}.")
+    say("It replaces the saved cluster: it starts its shovels and federation links, and goes on with its points.")
     if run.only_plan:
         return
     questions.name_cluster(lambda: f"a new one on {place}")

@@ -39,6 +39,10 @@ OTHER_SECRETS = (
     "note: this cluster keeps its own passwords and CA, which applications will need. To get back those of a lost "
     "stack or of lost hosts, restore on blank hosts, from an empty directory"
 )
+A_COPY = (
+    "note: this makes a copy of another cluster. It starts none of that one's shovels or federation links, and adds "
+    "nothing to its restore points at BACKUP_TO. If this cluster replaces it, add: --take-over"
+)
 
 
 @click.command()
@@ -60,7 +64,12 @@ OTHER_SECRETS = (
 @click.option("--into", metavar="NAME", help="Put the messages of --queue into this queue. It is declared if missing.")
 @click.option("--add", is_flag=True, help="Restore messages also to queues that have some, behind those.")
 @click.option("--start-over", is_flag=True, help="Restore all messages, instead of continuing an interrupted restore.")
-@click.option("--abandon", is_flag=True, help="Give up an unfinished restore, so that restore points are made again.")
+@click.option("--abandon", is_flag=True, help="Give up an unfinished restore, which holds up restore points.")
+@click.option(
+    "--take-over",
+    is_flag=True,
+    help="This cluster replaces the backup's: start its shovels and federation links, and write to its destination.",
+)
 @FROM
 @click.option("--hosts", metavar="HOSTS", help="Restore a lost cluster over ssh on these hosts, as in `init --hosts`.")
 @click.option("--rehearse", is_flag=True, help="Restore into a throw-away broker instead, and compare what arrives.")
@@ -87,6 +96,7 @@ def restore(
     address: str | None = None,
     hosts: str | None = None,
     rehearse: bool = False,
+    take_over: bool = False,
 ) -> int:
     """Restore a restore point, or the backup FILE, into the running cluster. It asks before it overwrites anything.
 
@@ -95,7 +105,7 @@ def restore(
     in yours. In an empty directory, it first deploys the saved cluster on blank hosts. A restore may be interrupted and
     run again.
     """
-    options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over)
+    options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over, takes_over=take_over)
     wanted = WantedBackup(file, at, address, key_file, hosts, rehearse)
     run = RunOptions(plan, yes, as_json)
     if abandon:
@@ -104,7 +114,9 @@ def restore(
         return _abandon(deployment, run)
     if into is not None and len(set(queues)) != 1:
         raise click.UsageError("--into needs exactly one --queue")
-    if only in (DEFINITIONS, TASKS) and options != RestoreOptions():
+    if take_over and (only in (MESSAGES, TASKS) or not options.choice.is_everything):
+        raise click.UsageError("--take-over is for a whole restore, or for one with --only definitions")
+    if only in (DEFINITIONS, TASKS) and options != RestoreOptions(takes_over=take_over):
         raise click.UsageError(f"--only {only} restores no messages, so it takes none of their options")
     if rehearse and (plan or only or hosts or options != RestoreOptions(options.choice)):
         raise click.UsageError("--rehearse changes no cluster, so it takes only options that choose a backup or queues")
@@ -116,7 +128,7 @@ def restore(
             return _on_blank_hosts(deployment, wanted, options, run, skip_refused=skip_refused)
         if hosts is not None:
             raise click.UsageError("--hosts is for a whole restore with FILE or --from, in an empty directory")
-        with wanted.opened(deployment, only, options.choice) as found:
+        with wanted.opened(deployment, only, options.choice, takes_over=take_over) as found:
             source = found.source
             if only is None and source.backup.directory and not found.has_own_key:
                 source = replace(source, lines=(*source.lines, OTHER_SECRETS), asks=True)
@@ -134,12 +146,13 @@ def _on_blank_hosts(
 
     if wanted.file is None and wanted.at is None:
         wanted = replace(wanted, at=restore_progress.begun_from())
-    with wanted.opened(deployment, None, QueueChoice()) as found:
+    with wanted.opened(deployment, None, QueueChoice(), takes_over=True) as found:
         site = lost_site.rebuild(found, wanted.address, wanted.hosts, run)
         if run.only_plan:
             return int(ExitCode.OK)
         source = replace(found.source, lines=(), asks=False, argument="")
-        options = replace(options, adds=True)  # Applications that were left running may have published already.
+        # Applications that were left running may have published already.
+        options = replace(options, adds=True, takes_over=True)
         code = run_restore(site, source, None, options, run, skip_refused=skip_refused)
     restore_progress.end()
     return code
@@ -149,14 +162,19 @@ def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:
     """Remove the marks of an unfinished restore, if there is one."""
     site = site_of(deployment)
     running = site.contents()
-    is_unfinished = contents.is_unfinished(running)
-    text = "a restore is unfinished, so no restore point is made" if is_unfinished else "no restore is unfinished"
+    is_whole = contents.is_unfinished(running)
+    is_unfinished = is_whole or bool(contents.needed_stamps(running))
+    effect = "no restore point is made" if is_whole else "its backup is kept"
+    text = f"a restore is unfinished, so {effect}" if is_unfinished else "no restore is unfinished"
     if is_unfinished and not run.only_plan:
-        confirm(Question("The cluster will be backed up as it is, half restored. Continue?"), run)
-        source_id = running.parameter(RESTORE_PARAMETER).get("of")
-        taking.record(site, {**site.contents().parameter(BACKUP_PARAMETER), "abandoned": source_id})
-        restore_mark.clear(site)
-        restore_progress.end_for(deployment)
+        then = "The cluster will be backed up as it is, half restored" if is_whole else "Its backup may then expire"
+        confirm(Question(f"{then}. Continue?"), run)
+        if is_whole:
+            source_id = running.parameter(RESTORE_PARAMETER).get("of")
+            taking.record(site, {**site.contents().parameter(BACKUP_PARAMETER), "abandoned": source_id})
+            restore_mark.clear(site)
+            restore_progress.end_for(deployment)
+        restore_mark.release_all(site)
         text = "done: the restore is given up. What it has restored stays"
     echo_json({"was_unfinished": is_unfinished}) if run.as_json else click.echo(text)
     return int(ExitCode.OK)
@@ -188,8 +206,10 @@ def run_restore(
         echo_json(document)
     else:
         click.echo(reports.plan_text(backup, restore_plan), err=run.as_json)
+    if restore_plan.is_copy and options.choice.is_everything:
+        click.echo(A_COPY, err=run.as_json)
     if run.only_plan:
-        return _checked(restore_plan, as_json=run.as_json)
+        return _checked(source, restore_plan, as_json=run.as_json)
     check_unoccupied(restore_plan)
     if question := _question(source, restore_plan, options):
         confirm(Question(question), run)
@@ -265,10 +285,11 @@ def _occupied(planned: RestorePlan) -> set[QueueName]:
     return {target.key for target in (planned.messages.targets if planned.messages else ()) if target.waiting != 0}
 
 
-def _checked(planned: RestorePlan, *, as_json: bool) -> int:
+def _checked(source: RestoreSource, planned: RestorePlan, *, as_json: bool) -> int:
     """End `--plan`. Queues that have messages are no fault of the backup, so they lead only to a note."""
     if error := restoring.unfinished(planned, restoring.Restored()):
         raise error
+    source.require_intact(planned)
     try:
         check_unoccupied(planned)
     except OperationRefused as refusal:

@@ -47,8 +47,13 @@ class WantedBackup:
             raise click.UsageError("--at and --from choose a restore point, so they take no FILE")
 
     @contextmanager
-    def opened(self, deployment: AnyDeployment, only: str | None, choice: QueueChoice) -> Iterator[FoundBackup]:
-        """Choose the backup for this part or these queues, and keep it open for the block."""
+    def opened(
+        self, deployment: AnyDeployment, only: str | None, choice: QueueChoice, *, takes_over: bool = False
+    ) -> Iterator[FoundBackup]:
+        """Choose the backup for this part or these queues, and keep it open for the block.
+
+        A cluster that `takes_over` need not be running yet, and may want the points of its own successor.
+        """
         time = None
         if self.at is not None:
             time = WantedTime(parse_moment(self.at, datetime.now(UTC)), bool(_WITH_SECONDS.search(self.at)))
@@ -64,7 +69,7 @@ class WantedBackup:
             if self.is_rehearsed:
                 source = point_choice.for_rehearsal(points, time)
             elif choice.is_everything:
-                source = point_choice.whole(points, time, only, self._options())
+                source = point_choice.whole(points, time, only, self._options(), None if takes_over else site)
             else:
                 source = point_choice.for_queues(site, points, time, choice)
             yield FoundBackup(source, keys, has_own_key, points)

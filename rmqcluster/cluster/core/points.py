@@ -4,7 +4,7 @@ The brokers keep it as JSON text in a global parameter, so it survives the loss 
 itself. The lease holder reads it at each inspection, and announces it. Times are Unix seconds.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum, auto
 
 POINTS_PARAMETER = "rmqcluster_points"
@@ -53,6 +53,7 @@ class Gap:
     detail: str = ""  # the names of the queues, or the reason
     queues: int = 0
     messages: int = 0  # as far as they were counted
+    uncounted: int = 0  # how many of the queues have not said how many they have
 
     @property
     def is_lasting(self) -> bool:
@@ -94,3 +95,24 @@ class PointsRecord:
     is_cramped: bool = False  # the bound of the local volume has removed points before their time
     is_yielding: bool = False  # it keeps failing at the destination, which may be the fault of its own host
     expiry_failure: str = ""  # why old points could not be removed, several times in a row
+    used_takeover: str = ""  # the token of the takeover that was in force at the last point; see `succession.py`
+    lost_points: int = 0  # how many were lately found to be gone or damaged
+    lost_warning_seconds: float = 0  # how much longer that is reported; each point takes one interval off
+
+    def no_later_than(self, moment: float) -> "PointsRecord":
+        """Return a record that was renewed by this time. If its clock was ahead, all of its times are set back."""
+        ahead = self.renewed_at - moment
+        if ahead <= 0:
+            return self
+
+        def corrected(at: float | None) -> float | None:
+            return None if at is None else max(0, at - ahead)
+
+        return replace(
+            self,
+            renewed_at=moment,
+            since=corrected(self.since) or 0,
+            last=self.last and replace(self.last, at=corrected(self.last.at) or 0),
+            complete_at=corrected(self.complete_at),
+            messages_at=corrected(self.messages_at),
+        )

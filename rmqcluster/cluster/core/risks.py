@@ -6,7 +6,7 @@ RabbitMQ that lacks protections. `cluster/status/risks.py` finds them.
 `TlsState` is what a member announces about its certificates, and `is_near_end` says when to warn that one will expire.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum, auto
 
 from rmqcluster.cluster.core.points import Gap, PointsRecord
@@ -24,7 +24,7 @@ class RiskKind(StrEnum):
     BACKUP = auto()  # the last backup is too old
     BACKUP_FAILURE = auto()  # the last backup has failed
     POINTS = auto()  # restore points have stopped
-    POINT_GAPS = auto()  # they lack something that they should have
+    POINT_GAPS = auto()  # they lack something that they should have, or some are lost
     POINT_ROOM = auto()  # they are removed early, for lack of room
     POINT_EXPIRY = auto()  # old ones cannot be removed
     VERSION = auto()  # a member's RabbitMQ is too old or too new for some protections
@@ -53,6 +53,13 @@ class BackupFacts:
     overdue_hours: int = 0  # the age at which a backup is overdue; 0 means never
     gap: Gap | None = None  # the classic queues' messages that the last manual backup lacks
     failure: str = ""  # why the last unattended manual backup has failed; "" unless it has
+    unchanged_seconds: float = 0  # for how long the lease holder has found `points` not to be renewed
+
+    def following(self, earlier: "BackupFacts | None", seconds: float) -> "BackupFacts":
+        """Return these facts as they are announced, given those that were read so many seconds before."""
+        if earlier and earlier.points and self.points and earlier.points.renewed_at == self.points.renewed_at:
+            return replace(self, unchanged_seconds=round(earlier.unchanged_seconds + seconds, 1))
+        return self
 
     @property
     def newest_at(self) -> float | None:

@@ -5,7 +5,7 @@ inspection, since the backup service may have made a point afterwards.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import CONVERT, STATUS, UP, Advice, Command
@@ -28,7 +28,11 @@ _OBSTACLES: dict[str, tuple[str, str]] = {
     ObstacleKind.BLANK: ("the cluster is not provisioned yet", Advice("see what it waits for: ", Command("explain"))),
     ObstacleKind.FOREIGN: (
         "the destination has the points of another cluster",
-        Advice("restore that cluster (docs/backup.md), or set BACKUP_TO to a place of this cluster's own, and: ", UP),
+        Advice(
+            "to replace that cluster, restore it with --take-over (docs/backup.md). Or set BACKUP_TO to a place of "
+            "this cluster's own, and: ",
+            UP,
+        ),
     ),
     ObstacleKind.RESTORING: (
         "a restore has not ended",
@@ -72,13 +76,19 @@ def _reading(picture: Picture) -> _Reading | None:
     if store is None or holder is None or holder.backups is None or holder.node not in store.written:
         return None
     now = store.written[holder.node]
-    return _Reading(holder.backups, now, now - (holder.inspected_seconds or 0))
+    facts, read_at = holder.backups, now - (holder.inspected_seconds or 0)
+    # The service's clock may be ahead. The lease holder knows by its own since when the record has been the same.
+    points = facts.points and facts.points.no_later_than(now - facts.unchanged_seconds)
+    return _Reading(replace(facts, points=points), now, read_at)
 
 
 def gap_words(gap: Gap) -> str:
     """Name what a point lacks, as the object of "it lacks"."""
+    messages = quantity(gap.messages, "message")
+    if gap.uncounted:
+        messages = f"at least {messages}" if gap.messages else "an unknown number of messages"
     subjects: dict[str, str] = {
-        GapKind.CLASSIC: f"{quantity(gap.messages, 'message')} of {quantity(gap.queues, 'classic queue')}",
+        GapKind.CLASSIC: f"{messages} of {quantity(gap.queues, 'classic queue')}",
         GapKind.SERIES: "all messages",
         GapKind.TOO_LARGE: f"the messages of {quantity(gap.queues, 'queue')} too large for the local volume",
         GapKind.UNREADABLE: f"the messages of {quantity(gap.queues, 'unreadable queue')}",
@@ -162,7 +172,7 @@ def risks(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
     stopped = _stopped(reading, record)
     yield RiskKind.POINTS, stopped
     if stopped is None:  # What an old point lacks says nothing about today.
-        yield RiskKind.POINT_GAPS, _incomplete(reading, record)
+        yield RiskKind.POINT_GAPS, _lost(record) or _incomplete(reading, record)
         yield RiskKind.POINT_EXPIRY, _unexpired(record)
     yield RiskKind.POINT_ROOM, _cramped(record)
 
@@ -215,6 +225,15 @@ def _incomplete(reading: _Reading, record: PointsRecord) -> Risk | None:
     seconds = reading.now - (record.since if record.complete_at is None else record.complete_at)
     text = f"restore points have lacked {', and '.join(map(gap_words, gaps))} for {duration(seconds)}"
     return Risk(text, _GAP_REMEDIES.get(gaps[0].kind, _READ_LOG), _reminder_days(seconds))
+
+
+def _lost(record: PointsRecord) -> Risk | None:
+    if not record.lost_points:
+        return None
+    advice = Advice("find out what changes the destination. To see what is left: ", Command("backup list"))
+    return Risk(
+        f"{quantity(record.lost_points, 'restore point')} had vanished or been damaged within the last day", advice, 1
+    )
 
 
 def _cramped(record: PointsRecord) -> Risk | None:

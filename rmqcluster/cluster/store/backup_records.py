@@ -17,12 +17,12 @@ def parse(backup_text: str, points_text: str) -> BackupFacts:
     backup = None
     with suppress(ValueError):
         backup = parse_json(backup_text)
-    queues, messages = (_field(backup, fields.amount, "gaps", name) for name in ("queues", "messages"))
+    counts = [_field(backup, fields.amount, "gaps", name) or 0 for name in ("queues", "messages", "uncounted")]
     return BackupFacts(
         at=_field(backup, fields.seconds, "at"),
         messages_at=_field(backup, fields.seconds, "messages_at"),
         points=codec.unsigned(points_text, fields.points),
-        gap=Gap(GapKind.CLASSIC, queues=queues, messages=messages or 0) if queues else None,
+        gap=Gap(GapKind.CLASSIC, "", *counts) if counts[0] else None,
         failure=_field(backup, fields.remark, "failure", "problem") or "",
     )
 

@@ -231,7 +231,7 @@ progress_list = each(
         {node: "node", word: "kind", amount: "done worked_seconds idle_seconds", maybe(amount): "total seconds_left"},
     )
 )
-_gap = record(Gap, {word: "kind", remark: "detail", amount: "queues messages"})
+_gap = record(Gap, {word: "kind", remark: "detail", amount: "queues messages"}, {amount: "uncounted"})
 points = record(
     PointsRecord,
     {word: "host instance", seconds: "every_seconds renewed_at since"},
@@ -240,16 +240,17 @@ points = record(
             LastPoint,
             {number: "number", seconds: "at", remark: "place", flag: "is_local", each(_gap, REMARKS_LIMIT): "gaps"},
         ): "last",
-        seconds: "complete_at messages_at",
+        seconds: "complete_at messages_at lost_warning_seconds",
         record(Obstacle, {word: "kind", remark: "detail"}): "obstacle",
         flag: "is_cramped is_yielding",
-        remark: "expiry_failure",
+        remark: "expiry_failure used_takeover",
+        amount: "lost_points",
     },
 )
 _backups = record(
     BackupFacts,
     {number: "overdue_hours"},
-    {seconds: "at messages_at", points: "points", _gap: "gap", remark: "failure"},
+    {seconds: "at messages_at unchanged_seconds", points: "points", _gap: "gap", remark: "failure"},
 )
 _ANNOUNCEMENT = record(
     _build_announcement,

@@ -341,6 +341,7 @@ class Agent:
         """
         alarms = observation.view.alarms if observation.view is not None else ()
         if observation.queues is not None and self._notes_basis != (observation.queues_at, alarms):
+            seconds = max(0.0, observation.queues_at - self._notes_basis[0])
             self._notes_basis = (observation.queues_at, alarms)
             self._full_queues = queue_notes.full(observation.queues, self._full_queues)
             self._queue_notes = queue_notes.in_words(
@@ -349,6 +350,7 @@ class Agent:
             self._diagnoses = repairs.diagnose(observation.queues)
             self._stuck_queues = queue_notes.stuck_labels(observation.queues)
             backups = self.parse_backups(*observation.queues.backup_records)
+            backups = backups and backups.following(self._backups, seconds)
             self._backups = backups and replace(backups, overdue_hours=observation.policy.backup_overdue_hours)
             self._single_copies = single_copies.count(observation.queues, self._single_copies)
             self._plugin_data = plugin_data.announced(observation.queues.plugin_data)

@@ -6,6 +6,7 @@ from datetime import timedelta
 
 from rmqcluster.backups.deciding.turn import InstanceTurn
 from rmqcluster.backups.model.batches import Omission, SavedQueue
+from rmqcluster.backups.model.contents import NEEDED_PARAMETER
 from rmqcluster.backups.model.held import ROW, ROW_COUNT, HeldQueue, SavedPart
 from rmqcluster.backups.reading import definitions
 from rmqcluster.backups.service import maker
@@ -136,6 +137,9 @@ class Access:
     def call(self, _survey):
         queues = [["/", name, "quorum", self.node, count, count] for name, count in self._world.queues.items()]
         return {"queues": queues, "disks": [], "positions": {}}
+
+    def needed_stamps(self):
+        return list(self._world.parameters.get(NEEDED_PARAMETER, {}).values())
 
     def disconnect(self):
         pass

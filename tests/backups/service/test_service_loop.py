@@ -125,6 +125,8 @@ def test_the_last_writer_goes_on_after_an_outage_of_the_brokers(world):
         ({"rmqcluster": {}}, ObstacleKind.BLANK),
         ({"rmqcluster": {"cluster_id": "new"}}, ObstacleKind.FOREIGN),
         ({"rmqcluster": {"cluster_id": "new"}, BACKUP_PARAMETER: {"continues": "third"}}, ObstacleKind.FOREIGN),
+        ({"rmqcluster": {"cluster_id": "new"}, BACKUP_PARAMETER: {"continues": "shop"}}, ObstacleKind.FOREIGN),
+        ({"rmqcluster": {"cluster_id": "new"}, BACKUP_PARAMETER: {"takeover": ["third", "1"]}}, ObstacleKind.FOREIGN),
         ({RESTORE_PARAMETER: {"of": "shop"}}, ObstacleKind.RESTORING),
     ],
 )
@@ -156,11 +158,16 @@ def test_points_with_another_key_are_left_alone(world):
     assert (files(world), world.record.obstacle.kind) == (before, ObstacleKind.FOREIGN)
 
 
-def test_the_latest_restored_cluster_continues_the_points(world):
-    world.start()
+def test_the_latest_cluster_to_take_over_continues_the_points(world):
+    records = {}
     for cluster_id in ("shop", "second", "third", "second"):  # Both were restored from a point of the first.
-        world.parameters = {"rmqcluster": {"cluster_id": cluster_id}, BACKUP_PARAMETER: {"continues": "shop"}}
+        takeover = {"takeover": ["shop", f"token of {cluster_id}"]}
+        world.parameters = {"rmqcluster": {"cluster_id": cluster_id}, BACKUP_PARAMETER: takeover}
+        world.text = records.get(cluster_id, "")
+        world.due.clear()
+        world.start()
         world.run(MINUTE)
+        records[cluster_id] = world.text
     assert [point.cluster_id for point in world.points] == ["shop", "second", "third"]
     assert world.record.obstacle.kind == ObstacleKind.FOREIGN
 

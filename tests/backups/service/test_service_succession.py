@@ -2,7 +2,7 @@
 
 import pytest
 
-from rmqcluster.backups import taking
+from rmqcluster.backups.deciding import succession
 from rmqcluster.backups.model.contents import RESTORE_PARAMETER, Inventory
 from rmqcluster.cli.maintain import restore_progress
 from tests.backups.service.rig import EVERY_SECONDS, World
@@ -27,7 +27,9 @@ def test_points_go_on_after_recover_has_given_the_cluster_a_new_id(world):
     assert [point.cluster_id for point in world.points] == ["shop", "recovered"]
 
 
-def test_points_go_on_after_a_restore_into_a_new_cluster_is_given_up(world, broker, run):
+def test_local_points_go_on_after_a_restore_into_a_new_cluster_is_given_up(world, broker, run):
+    world.due.clear()
+    world.start(local_limit_bytes=10**6)
     broker.declare(global_parameters=[UNFINISHED])
     assert run("restore", "--abandon", "--yes")[0] == 0
 
@@ -37,7 +39,7 @@ def test_points_go_on_after_a_restore_into_a_new_cluster_is_given_up(world, brok
     world.run(EVERY_SECONDS)
 
     assert [point.cluster_id for point in world.points] == ["shop", "new"]
-    assert not taking.continues(Inventory(world.definitions(), {}), {"shop"}), "it must not replace the whole file"
+    assert not succession.continues(Inventory(world.definitions(), {}), {"shop"}), "it must not replace the whole file"
 
 
 def test_a_restore_on_blank_hosts_that_is_given_up_is_not_continued_later(broker, run):
@@ -50,4 +52,4 @@ def test_a_restore_on_blank_hosts_that_is_given_up_is_not_continued_later(broker
 def test_a_recovered_cluster_may_add_to_its_earlier_backup_files():
     recovered = {"name": "rmqcluster", "value": {"cluster_id": "new", "former_id": "old"}}
     inventory = Inventory({"global_parameters": [recovered]}, {})
-    assert [taking.continues(inventory, {cluster_id}) for cluster_id in ("old", "other")] == [True, False]
+    assert [succession.continues(inventory, {cluster_id}) for cluster_id in ("old", "other")] == [True, False]

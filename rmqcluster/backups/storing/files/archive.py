@@ -99,6 +99,10 @@ class Archive:
         except (OSError, *_UNREADABLE) as error:
             raise CommandFailed(f"{DIRECTORY} cannot be read from the backup: {error}") from error
 
+    def exists(self) -> bool:
+        """An open file can be read to its end, even if it is deleted."""
+        return True
+
     def batches(self, queues: Collection[int] | None = None) -> Iterator[Batch]:
         """Yield the batches of all queues, or of those with these numbers. Raises CommandFailed for a damaged one."""
         try:

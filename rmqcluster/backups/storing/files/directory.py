@@ -5,7 +5,7 @@ The directory has no index. Its files are its whole state, so they may be copied
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
@@ -105,17 +105,19 @@ def read(path: Path, key: BackupKey | None) -> BackupDirectory:
     return BackupDirectory(path, generations, unreadable, max((number for number, _, _ in names), default=0) + 1, key)
 
 
-def prune(before: BackupDirectory, written: Path, keep: int, *, is_complete: bool) -> Pruned:
+def prune(
+    before: BackupDirectory, written: Path, keep: int, needed: Collection[float] = (), *, is_complete: bool
+) -> Pruned:
     """Verify the new backup `written` as a restore would, and then delete the generations that have expired.
 
     `before` is the directory as it was without the new backup. This needs no lock, because it deletes only files that
-    were there before, and only in favour of later ones.
+    were there before, and only in favour of later ones. For `needed`, see `retention.decide`.
     """
     try:
         new = _generation(written, before.next_number, before.key, is_complete=is_complete)
     except UnusableBackup as error:
         raise CommandFailed(f"the new backup is unusable, so no earlier one was deleted: {error.problem}") from error
-    plan = retention.decide(new, before.generations, keep)
+    plan = retention.decide(new, before.generations, keep, needed)
     undeleted = {}
     for generation in reversed(plan.expired):
         try:

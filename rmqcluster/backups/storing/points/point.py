@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from rmqcluster.backups.model import held
 from rmqcluster.backups.model.batches import Batch, SavedQueue, parse_index
 from rmqcluster.backups.model.blob import Blob
-from rmqcluster.backups.model.contents import Inventory, parse_contents
+from rmqcluster.backups.model.contents import Inventory, QueueName, parse_contents
 from rmqcluster.backups.model.held import HeldQueue
 from rmqcluster.backups.model.losses import LossRecord
 from rmqcluster.backups.model.manifest import Manifest
@@ -18,7 +18,7 @@ from rmqcluster.backups.model.tasks import HeldTasks
 from rmqcluster.backups.storing.points import manifests
 from rmqcluster.backups.storing.points.manifests import PointManifest
 from rmqcluster.backups.storing.points.object_reader import ObjectReader
-from rmqcluster.backups.storing.points.objects import Stored
+from rmqcluster.backups.storing.points.objects import Stored, point_name
 from rmqcluster.backups.storing.points.packs import PACK_BYTES, Pack, by_pack, pack_of, unpacked
 from rmqcluster.base.parallel import PARALLEL_CALLS
 from rmqcluster.base.strict_json import parse_json
@@ -115,6 +115,19 @@ class Point:
     @cached_property
     def packs(self) -> tuple[Pack, ...]:
         return self._parsed(PACK_LIST, lambda rows: tuple(map(Pack.from_json, rows)))
+
+    def exists(self) -> bool:
+        return self._reader.get(point_name(self.summary.number)) is not None
+
+    def damaged_parts(self, sizes: Mapping[str, int]) -> tuple[frozenset[QueueName], bool]:
+        """Return the queues that need a pack which is not among these `sizes`, and whether the task database does."""
+        intact = [pack for pack in self.packs if sizes.get(pack.stored.name) == pack.stored.size]
+
+        def lacks_any(blobs: Iterable[Blob]) -> bool:
+            return any(pack_of(blob, intact) is None for blob in blobs)
+
+        queues = frozenset(queue.key for queue in self.queues if lacks_any(queue.blobs))
+        return queues, self.tasks is not None and lacks_any(self.tasks.blobs())
 
     def check_documents(self) -> None:
         """Raise Damaged now if an object of a document is."""

@@ -2,7 +2,7 @@
 
 import heapq
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from rmqcluster.backups.deciding.rescues import Candidate
@@ -10,6 +10,7 @@ from rmqcluster.backups.model.batches import SavedQueue
 from rmqcluster.backups.model.contents import QueueName
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.model.summary import PointSummary, RowCount
+from rmqcluster.backups.storing.points.objects import PACKS, POINTS, point_name
 from rmqcluster.backups.storing.points.repository import PointListing, Repository
 from rmqcluster.base.moments import in_both_zones
 from rmqcluster.base.parallel import in_parallel
@@ -26,6 +27,11 @@ class ListedPoint:
     repository: Repository
     summary: PointSummary
     pin: str = ""  # why it is kept, if it is the last one before a loss
+    is_damaged: bool = False  # An object of it is missing, or has another size.
+
+    @property
+    def cluster_id(self) -> str:
+        return self.summary.cluster_id
 
     @property
     def at(self) -> datetime:
@@ -98,9 +104,18 @@ class PointList:
 def read(storages: Sequence[ReadableStorage], key: BackupKey) -> PointList:
     """List the points. If no storage can be read, the first one's error is raised."""
 
+    damaged: dict[Repository, set[int]] = {}
+
     def attempt(repository: Repository) -> PointListing | RmqclusterError:
         try:
-            return repository.listing()
+            listing = repository.listing()
+            if incomplete := repository.incomplete(listing, repository.sizes(PACKS)):
+                remaining = repository.sizes(POINTS)  # The others have expired meanwhile.
+                damaged[repository] = {number for number in incomplete if point_name(number) in remaining}
+                gone = incomplete - damaged[repository]
+                findings = {number: found for number, found in listing.findings.items() if number not in gone}
+                listing = replace(listing, findings=findings)
+            return listing
         except RmqclusterError as error:
             return error
 
@@ -112,10 +127,13 @@ def read(storages: Sequence[ReadableStorage], key: BackupKey) -> PointList:
         raise errors[0]
     errors += [problem for listing in listings.values() for problem in listing.problems.values()]
     # Within a repository the numbers give the order, which holds even if the clock was set back.
-    points = heapq.merge(*(_points(*entry) for entry in listings.items()), key=lambda point: point.at)
+    series = (_points(repository, listing, damaged.get(repository, ())) for repository, listing in listings.items())
+    points = heapq.merge(*series, key=lambda point: point.at)
     return PointList(list(points), list(map(str, errors)), listings)
 
 
-def _points(repository: Repository, listing: PointListing) -> list[ListedPoint]:
+def _points(repository: Repository, listing: PointListing, damaged: Collection[int]) -> list[ListedPoint]:
     pinned = listing.pinned
-    return [ListedPoint(repository, summary, pinned.get(summary.number, "")) for summary in listing.points]
+    return [
+        ListedPoint(repository, each, pinned.get(each.number, ""), each.number in damaged) for each in listing.points
+    ]

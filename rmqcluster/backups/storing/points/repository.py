@@ -1,5 +1,6 @@
 """Lists and opens the restore points in a storage. It never writes."""
 
+import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -13,7 +14,7 @@ from rmqcluster.backups.storing.points import manifests, objects
 from rmqcluster.backups.storing.points.manifests import PointManifest
 from rmqcluster.backups.storing.points.object_reader import ObjectReader
 from rmqcluster.backups.storing.points.objects import Damaged, ForeignRepository, NewerPointFormat
-from rmqcluster.backups.storing.points.point import INDEX, LOSSES, Point
+from rmqcluster.backups.storing.points.point import INDEX, LOSSES, PACK_LIST, Point
 from rmqcluster.base.parallel import in_parallel
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKey, Undecryptable
@@ -21,6 +22,7 @@ from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import CommandFailed
 
 Finding = PointManifest | Damaged | NewerPointFormat | None  # None for an abandoned number
+_READ_TOGETHER = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,7 @@ class Repository:
         self.key = key
         self.reader = ObjectReader(storage, key)
         self._known: dict[tuple[str, int], Finding] = {}  # by name and size
+        self._pack_lists: dict[str, Mapping[str, int]] = {}  # by their documents' hashes
         self._last_record = "", LossRecord()  # with its document's hash
 
     def __str__(self) -> str:
@@ -144,6 +147,33 @@ class Repository:
             number: by_content[document.sha256]
             for number, document in documents.items()
             if all(stored in fetched for stored in document.objects)
+        }
+
+    def pack_lists(self, listing: PointListing) -> dict[int, Mapping[str, int]]:
+        """Return the name and size of each point's packs. A point whose list is damaged is left out."""
+        documents = {each.summary.number: each.documents[PACK_LIST] for each in listing.manifests}
+        hashes = {document.sha256 for document in documents.values()}
+        known = {sha256: packs for sha256, packs in self._pack_lists.items() if sha256 in hashes}
+        new = [document for document in documents.values() if document.sha256 not in known]
+        for start in range(0, len(new), _READ_TOGETHER):
+            group = new[start : start + _READ_TOGETHER]
+            fetched = self.reader.fetch_intact(stored for document in group for stored in document.objects)
+            for document in group:
+                if document.sha256 not in known and all(stored in fetched for stored in document.objects):
+                    rows = parse_json(self.reader.text(document, fetched))
+                    known[document.sha256] = {sys.intern(row[0]): row[1] for row in rows}
+        self._pack_lists = known
+        return {number: known[each.sha256] for number, each in documents.items() if each.sha256 in known}
+
+    def incomplete(self, listing: PointListing, sizes: Mapping[str, int]) -> set[int]:
+        """Return the points of which an object is missing or has another size. `sizes` are those of the packs."""
+        pack_lists = self.pack_lists(listing)
+        return {
+            number
+            for each in listing.manifests
+            if (number := each.summary.number) not in pack_lists
+            or not pack_lists[number].items() <= sizes.items()
+            or any(sizes.get(stored.name) != stored.size for stored in each.objects)
         }
 
     def candidates(

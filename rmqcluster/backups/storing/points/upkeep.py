@@ -1,4 +1,4 @@
-"""Removes what a repository no longer needs. It writes nothing that a full destination could keep it from.
+"""Removes what a repository no longer needs. It needs no more room than it has just made.
 
 A manifest always goes before its packs, so a kill leaves only packs that no point names.
 
@@ -6,8 +6,7 @@ Such a pack goes at once if its name shows that it was uploaded here for one of 
 Somebody may be copying a repository here, whose manifests have yet to arrive, so a stray stays for a long time.
 """
 
-import sys
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import datetime
 
@@ -15,25 +14,23 @@ from rmqcluster.backups.deciding import expiry
 from rmqcluster.backups.storing.points import manifests, objects
 from rmqcluster.backups.storing.points.manifests import PointManifest
 from rmqcluster.backups.storing.points.objects import NewerPointFormat, number_of, point_name
-from rmqcluster.backups.storing.points.point import PACK_LIST
 from rmqcluster.backups.storing.points.repository import PointListing, Repository
 from rmqcluster.base.parallel import in_parallel
-from rmqcluster.base.strict_json import parse_json
 from rmqcluster.destinations.storage import Storage, StorageFull
 
 # An abandoned manifest stays for this many numbers, in case a request that has timed out still arrives.
 ABANDONED_KEPT = 20
 STRAY_ROUNDS = 8640  # the expiries of a day, at the shortest interval
-_READ_TOGETHER = 32
+NeededStamps = Callable[[], Collection[float]]  # asks for the Unix times of the points that restores need
 
 
 class RepositoryUpkeep:
-    """Every method raises StorageFailed, ForeignRepository or NewerPointFormat."""
+    """Every method raises StorageFailed, ForeignRepository or NewerPointFormat, and what `needed_stamps` raises."""
 
-    def __init__(self, repository: Repository, storage: Storage) -> None:
+    def __init__(self, repository: Repository, storage: Storage, needed_stamps: NeededStamps) -> None:
+        self._needed_stamps = needed_stamps
         self._repository = repository
         self._storage = storage
-        self._pack_lists: dict[str, tuple[str, ...]] = {}  # the names in each list of packs, by its hash
         self._rounds = 0
         self._old_strays: set[str] = set()
 
@@ -70,30 +67,54 @@ class RepositoryUpkeep:
 
     def needs(self, listing: PointListing, sizes: Mapping[str, int]) -> dict[int, Collection[str]]:
         """Return the names of each point's objects. One that cannot tell may need any pack up to its own number."""
-        self._read_pack_lists(listing.manifests)
+        pack_lists = self._repository.pack_lists(listing)
         needs: dict[int, Collection[str]] = {}
         for number, found in listing.findings.items():
-            if isinstance(found, PointManifest) and (sha256 := found.documents[PACK_LIST].sha256) in self._pack_lists:
+            if isinstance(found, PointManifest) and number in pack_lists:
                 own = {point_name(number), *(stored.name for stored in found.objects)}
-                needs[number] = (*own, *self._pack_lists[sha256])
+                needs[number] = (*own, *pack_lists[number])
             elif found is not None:
                 packs = (name for name in sizes if name not in listing.sizes and number_of(name) <= number)
                 needs[number] = (point_name(number), *packs)
         return needs
 
-    def remove(self, numbers: Collection[int], listing: PointListing, sizes: Mapping[str, int]) -> None:
+    def needed(self, listing: PointListing) -> set[int]:
+        """Return the points that a running or unfinished restore needs."""
+        stamps = self._needed_stamps()
+        return {point.number for point in listing.points if point.at.timestamp() in stamps}
+
+    def remove(self, numbers: Collection[int], listing: PointListing, sizes: Mapping[str, int]) -> set[int]:
         """Delete these points, and those of their packs and of the recent ones that no other point needs.
 
-        Packs of a point that is under way stay.
+        Packs of a point that is under way stay, and so does a point that a restore has just begun to need. Returns
+        the points that are gone.
         """
         highest = listing.highest_number
         stale = [n for n, found in listing.findings.items() if found is None and n < highest - ABANDONED_KEPT]
         needs = self.needs(listing, sizes)
+        self.delete([point_name(number) for number in (*numbers, *stale)])
+        numbers = set(numbers) - self._put_back_needed(numbers, listing) if numbers else set()
         packs = {name for name in self._recent(listing, sizes) if number_of(name) <= highest}
         packs.update(*(needs[number] for number in numbers))
         packs.difference_update(listing.sizes, *(names for number, names in needs.items() if number not in numbers))
-        self.delete([point_name(number) for number in (*numbers, *stale)])
         self.delete(packs)
+        return numbers
+
+    def _put_back_needed(self, numbers: Collection[int], listing: PointListing) -> set[int]:
+        """Write those of these deleted manifests again that are or may be needed, and return their numbers.
+
+        A restore marks its point, and then looks whether the manifest is there. So either it finds that gone, or this
+        finds the mark.
+        """
+        deleted = {each.summary.number: each for each in listing.manifests if each.summary.number in numbers}
+        needed = set(deleted)
+        try:
+            needed &= self.needed(listing)
+        finally:
+            for number in needed:
+                data = objects.sealed(self._repository.key, manifests.encode(deleted[number]))
+                self._storage.put_if_absent(point_name(number), data)
+        return needed
 
     def strays(self, listing: PointListing, sizes: Mapping[str, int]) -> set[str]:
         return set(sizes).difference(listing.sizes, self._recent(listing, sizes), *self.needs(listing, sizes).values())
@@ -113,7 +134,7 @@ class RepositoryUpkeep:
             pass
 
     def crowded_out(
-        self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]
+        self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int], needed: set[int]
     ) -> set[int]:
         """Return the points that have to go besides those in `gone`, so that the others fit into `limit_bytes`."""
         if not listing.points:
@@ -121,21 +142,7 @@ class RepositoryUpkeep:
         needs = {number: names for number, names in self.needs(listing, sizes).items() if number not in gone}
         # The highest number must stay taken, even by a damaged manifest.
         needs = {number: names for number, names in needs.items() if number <= listing.points[-1].number}
-        return expiry.crowded_out(needs, sizes, listing.points[-1], limit_bytes)
-
-    def _read_pack_lists(self, points: Collection[PointManifest]) -> None:
-        reader = self._repository.reader
-        documents = [point.documents[PACK_LIST] for point in points]
-        known = {each.sha256: self._pack_lists[each.sha256] for each in documents if each.sha256 in self._pack_lists}
-        new = [document for document in documents if document.sha256 not in known]
-        for start in range(0, len(new), _READ_TOGETHER):
-            group = new[start : start + _READ_TOGETHER]
-            fetched = reader.fetch_intact(stored for document in group for stored in document.objects)
-            for document in group:
-                if document.sha256 not in known and all(stored in fetched for stored in document.objects):
-                    rows = parse_json(reader.text(document, fetched))
-                    known[document.sha256] = tuple(sys.intern(row[0]) for row in rows)
-        self._pack_lists = known
+        return expiry.crowded_out(needs, sizes, listing.points[-1], limit_bytes, needed)
 
     def _recent(self, listing: PointListing, sizes: Mapping[str, int]) -> list[str]:
         """Return the packs that were uploaded here for the newest point, or since."""

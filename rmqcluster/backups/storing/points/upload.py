@@ -28,7 +28,8 @@ class VolumeRoom:
     bound: Bound
     usable_bytes: int
     used_bytes: int  # by earlier points
-    fixed_bytes: int  # by the newest of them, which never goes
+    fixed_bytes: int  # by those that never go: the newest, and those that a restore needs
+    needed_bytes: int  # only by the latter
     shrink: Callable[[int], int]  # removes earlier points until they fit into a size, and returns what they take then
 
 
@@ -51,7 +52,8 @@ class Upload:
         return stored in self.lost
 
     def too_large(self, estimates: Mapping[K, int]) -> set[K]:
-        return self.room.bound.too_large(estimates, self.room.usable_bytes) if self.room else set()
+        room = self.room
+        return room.bound.too_large(estimates, room.usable_bytes - room.needed_bytes) if room else set()
 
     def spare_bytes(self) -> int | None:
         """Return how much more fits once earlier points have made room, or None if there is no bound."""
@@ -114,6 +116,9 @@ class Upload:
         if self._highest_number() > self.number:
             self.storage.delete(name)
             raise self._overtaken()
+        if self.storage.get(objects.LABEL) is None:  # A share was unmounted, and this went to its mount point.
+            self.storage.delete(name)
+            raise Damaged(self.storage, objects.LABEL, "has vanished while a point was being written")
         if self.room is not None:
             self.room.bound.note_point()
 

@@ -16,7 +16,7 @@ from rmqcluster.backups.storing.points.draft import Draft
 from rmqcluster.backups.storing.points.objects import Stored
 from rmqcluster.backups.storing.points.point import QUEUES, Point
 from rmqcluster.backups.storing.points.repository import PointListing, Repository
-from rmqcluster.backups.storing.points.upkeep import RepositoryUpkeep
+from rmqcluster.backups.storing.points.upkeep import NeededStamps, RepositoryUpkeep
 from rmqcluster.backups.storing.points.upload import Upload, VolumeRoom
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.destinations.storage import Storage
@@ -29,6 +29,7 @@ class Expired:
     numbers: frozenset[int]
     is_cramped: bool  # A local volume's bound has lately removed points before their time.
     damage: tuple[str, ...]  # what was found to be lost since the last expiry, and each unreadable manifest
+    lost: frozenset[int]  # the points that were found since then to have vanished, or to lack an object
 
 
 class PointWriter:
@@ -37,16 +38,25 @@ class PointWriter:
     `limit_bytes` is for a local volume. Every method raises StorageFailed, ForeignRepository or NewerPointFormat.
     """
 
-    def __init__(self, storage: Storage, key: BackupKey, limit_bytes: int | None = None) -> None:
+    def __init__(
+        self, storage: Storage, key: BackupKey, limit_bytes: int | None = None, needed_stamps: NeededStamps = tuple
+    ) -> None:
         self.repository = Repository(storage, key)
         self._storage = storage
-        self._upkeep = RepositoryUpkeep(self.repository, storage)
+        self._upkeep = RepositoryUpkeep(self.repository, storage, needed_stamps)
         self._check = ObjectCheck(self.repository.reader)
         self._bound = None if limit_bytes is None else Bound(storage, limit_bytes)
         self._copies: dict[Stored, bytes] = {}
         self._queues: dict[str, tuple[HeldQueue, ...]] = {}
         self._cramped_at: float | None = None
         self._lost: set[str] = set()
+        self._expected: set[int] = set()  # the points that the last expiry has left
+        self._vanished: set[int] = set()
+        self._reported: set[int] = set()  # as lost
+
+    def expect(self, number: int) -> None:
+        """Have the next `begin` miss this point if it is gone, unless another writer has added a later one."""
+        self._expected.add(number)
 
     def begin(self, listing: PointListing | None = None) -> Draft:
         """Begin the next point. Any earlier draft, also one of another process, can no longer be completed.
@@ -54,14 +64,19 @@ class PointWriter:
         A `listing` that the caller has just made saves its requests.
         """
         listing, sizes = self._upkeep.abandon_unfinished(listing)
+        if max((point.number for point in listing.points), default=0) <= max(self._expected, default=0):
+            self._vanished |= self._expected - {number for number, found in listing.findings.items() if found}
+        self._expected = set()
         if not listing.is_labelled:
             self._label()
         previous = self._checked_previous(listing, sizes)
         room = None
         if self._bound is not None:
-            fixed_bytes = _fixed_bytes(listing, self._upkeep.needs(listing, sizes), sizes)
+            needs = self._upkeep.needs(listing, sizes)
+            fixed_bytes = _fixed_bytes(listing, needs, sizes, self._upkeep.needed(listing))
+            needed_bytes = fixed_bytes - _fixed_bytes(listing, needs, sizes, ())
             usable_bytes = self._bound.usable_bytes(sizes)
-            room = VolumeRoom(self._bound, usable_bytes, sum(sizes.values()), fixed_bytes, self._shrink)
+            room = VolumeRoom(self._bound, usable_bytes, sum(sizes.values()), fixed_bytes, needed_bytes, self._shrink)
         number = listing.highest_number + 1
         newest = next(reversed(listing.points), None)
         origin = objects.origin(str(self._storage), newest.at if newest else None)
@@ -74,16 +89,21 @@ class PointWriter:
         """Remove old points, unused packs and what a failed draft has left. This works on a full destination."""
         listing, sizes = self._upkeep.abandon_unfinished()
         numbers = expiry.expired(listing.points, listing.problems)
+        needed = self._upkeep.needed(listing) if numbers or self._bound else set()
+        numbers -= needed
         if self._bound is not None:
-            numbers |= self._crowded_out(listing, sizes, self._bound.usable_bytes(sizes), numbers)
-        self._upkeep.remove(numbers, listing, sizes)
+            numbers |= self._crowded_out(listing, sizes, self._bound.usable_bytes(sizes), numbers, needed)
+        numbers = self._upkeep.remove(numbers, listing, sizes)
         self._upkeep.remove_old_strays()
         now = listing.points[-1].running_seconds if listing.points else 0
         is_cramped = self._cramped_at is not None and now - self._cramped_at < CRAMPED_SECONDS
         damage = [f"{name} in {self._storage} was missing or damaged" for name in sorted(self._lost)]
         damage += [str(problem) for number, problem in listing.problems.items() if number not in numbers]
         self._lost = set()
-        return Expired(frozenset(numbers), is_cramped, tuple(damage))
+        self._expected = {point.number for point in listing.points} - numbers
+        lost = self._vanished | ({*listing.problems, *self.repository.incomplete(listing, sizes)} - numbers)
+        news, self._reported, self._vanished = lost - self._reported, lost, set()
+        return Expired(frozenset(numbers), is_cramped, tuple(damage), frozenset(news))
 
     def _label(self) -> None:
         label = objects.label(self.repository.key)
@@ -115,26 +135,28 @@ class PointWriter:
         """Remove points until the others fit into `limit_bytes`, if that can be done. Return what they take then."""
         listing, sizes = self._upkeep.look()
         needs = self._upkeep.needs(listing, sizes)
-        if _fixed_bytes(listing, needs, sizes) > limit_bytes:
+        needed = self._upkeep.needed(listing)
+        if _fixed_bytes(listing, needs, sizes, needed) > limit_bytes:
             return _size_of(needs, needs, sizes)
-        numbers = self._crowded_out(listing, sizes, limit_bytes, set())
-        self._upkeep.remove(numbers, listing, sizes)
+        numbers = self._upkeep.remove(self._crowded_out(listing, sizes, limit_bytes, set(), needed), listing, sizes)
         self._upkeep.delete(self._upkeep.strays(listing, sizes))  # The bound comes before their period of grace.
         return _size_of(needs.keys() - numbers, needs, sizes)
 
     def _crowded_out(
-        self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int]
+        self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int], needed: set[int]
     ) -> set[int]:
-        numbers = self._upkeep.crowded_out(listing, sizes, limit_bytes, gone)
+        numbers = self._upkeep.crowded_out(listing, sizes, limit_bytes, gone, needed)
         if numbers:
             self._cramped_at = listing.points[-1].running_seconds
         return numbers
 
 
-def _fixed_bytes(listing: PointListing, needs: Mapping[int, Collection[str]], sizes: Mapping[str, int]) -> int:
-    """Return the size of the points that no bound removes: the newest, and any unreadable ones after it."""
+def _fixed_bytes(
+    listing: PointListing, needs: Mapping[int, Collection[str]], sizes: Mapping[str, int], needed: Collection[int]
+) -> int:
+    """Return the size of the points that no bound removes: the `needed`, the newest, and unreadable ones after it."""
     newest = listing.points[-1].number if listing.points else 0
-    return _size_of((number for number in needs if number >= newest), needs, sizes)
+    return _size_of((number for number in needs if number >= newest or number in needed), needs, sizes)
 
 
 def _size_of(numbers: Iterable[int], needs: Mapping[int, Collection[str]], sizes: Mapping[str, int]) -> int:
