@@ -37,7 +37,7 @@ export RABBITMQ ?= auto
 .PHONY: help setup client demo-setup tools all up down restart clean status health rabbitmq redis postgres rabbitmq-cli redis-cli \
 	postgres-cli logs logs-follow debug monitor rabbitmq-ui rabbitmq-purge redis-flush redis-clear-cluster postgres-create-db \
 	postgres-drop-db demo test-quick test test-slow test-smoke test-failover test-swarm test-contract test-versions test-matrix test-page test-all \
-	test-equivalence lint xref bench sim chaos mutants past-faults docs
+	test-equivalence lint xref bench sim sim-backups chaos mutants past-faults docs
 
 help: ## show this list
 	@printf 'usage: make TARGET\n'
@@ -212,6 +212,9 @@ bench: setup ## measure on this machine and write bench/results.md
 
 sim: tools ## run seeded fault schedules in virtual time (SEEDS=1000 FROM=0), or replay one with its trace (SEED=17, or SCENE=kept,blank,old/none/kept)
 	@$(PYTHON) -m tests.sim $(if $(SCENE),--scene '$(SCENE)',$(if $(SEED),--seed '$(SEED)',--seeds '$(SEEDS)' $(if $(FROM),--from '$(FROM)')))
+
+sim-backups: tools ## the same for restore points: traffic, losses, restores, wrong clocks and a failing destination (SEEDS=1000 FROM=0, or SEED=17)
+	@$(PYTHON) -m tests.backups.sim $(if $(SEED),--seed '$(SEED)',--seeds '$(SEEDS)' $(if $(FROM),--from '$(FROM)'))
 
 mutants: tools ## break each condition of the rule tables in turn; exit 1 if a change fails no test (ONLY=830)
 	@$(PYTHON) -m tests.mutants $(if $(ONLY),--only '$(ONLY) ')

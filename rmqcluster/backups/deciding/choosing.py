@@ -187,7 +187,7 @@ class _Chooser:
             and (rescue is last or rescue.backup is None or refill(rescue.backup, rescue.queue) not in self.refills)
         ]
         begun = [rescue for rescue in incident if self.begun and rescue.backup is self.begun]
-        rescue = max(reversed(begun or incident), key=lambda rescue: rescue.messages)
+        rescue = max(reversed(begun or incident), key=_weight)
         if rescue.backup is None:
             other = rescue.second_best or self._last_with_messages(queues)
             if other is None:
@@ -220,6 +220,13 @@ class _Chooser:
         for name in self.choice.names:
             words = with_names(words, queue=name)
         return f"For the {_total(backup, queues):,} in {backup.label}, type:  {Command(words)}"
+
+
+def _weight(rescue: Rescue) -> tuple[bool, int]:
+    """Rank a loss by how much of it can be undone. A queue that has only disappeared may have been emptied first."""
+    loss = rescue.loss
+    is_certain = rescue.backup is not None and (loss is None or bool(loss.node))
+    return is_certain, min(rescue.messages, loss.messages if loss and loss.messages else rescue.messages)
 
 
 def _what_happened(rescue: Rescue) -> str:

@@ -1,0 +1,34 @@
+"""Runs seeds of the backups' simulation, or replays one with its trace."""
+
+import argparse
+import sys
+import time
+
+from tests.backups.sim.ledger import Violation
+from tests.backups.sim.schedule import run_seed
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seed", type=int, help="replay this seed")
+    parser.add_argument("--seeds", type=int, default=1000)
+    parser.add_argument("--from", type=int, default=0, dest="first")
+    arguments = parser.parse_args()
+    is_replay = arguments.seed is not None
+    seeds = [arguments.seed] if is_replay else range(arguments.first, arguments.first + arguments.seeds)
+    failed = 0
+    for seed in seeds:
+        try:
+            run_seed(seed, (lambda line: print(line, file=sys.__stdout__)) if is_replay else lambda _: None)
+        except Violation as violation:
+            failed += 1
+            print(f"seed {seed}: {violation if is_replay else str(violation).splitlines()[0][:200]}", flush=True)
+        except Exception as error:
+            error.add_note(f"in seed {seed}")
+            raise
+    print(f"{failed} of {len(seeds)} seeds failed, in {time.process_time():.0f} s of CPU")
+    return int(failed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

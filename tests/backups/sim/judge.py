@@ -1,0 +1,201 @@
+"""Compares what the product does and says with the ledger. Each check raises Violation, with the promise's number.
+
+RP1  Points come by themselves, also after any fault has ended.
+RP2  A point has just the messages that were in its queues, or were on their way.
+RP3  A whole restore brings back all queues of its point.
+RP6  What a point lacks is a gap, and an unknown number is not 0.
+RP7  A local volume keeps its bound.
+RP8  The last points stay, and so does the last one before a loss. Only the bound removes them, with a warning.
+RP9  A restore that is repeated brings all messages of its point, and few of them twice.
+RP10 A loss is undone from this cluster's last point before it, and the plan names what may have been consumed.
+RP11 Only a takeover makes another cluster the writer, or starts shovels there.
+RP12 What is listed can be restored, and the status names points that are lost or have stopped.
+
+What a point costs (RP4) and its encryption (RP5) are tested in `tests/backups/points`.
+"""
+
+import json
+import re
+from collections import Counter
+from datetime import UTC, datetime
+
+from rmqcluster.backups.storing.points.objects import point_name
+from rmqcluster.backups.storing.points.repository import Repository
+from rmqcluster.base.moments import in_both_zones
+from rmqcluster.cluster.core.points import GapKind, ObstacleKind
+from rmqcluster.cluster.core.risks import RiskKind
+from rmqcluster.cluster.status.backups import LATE_SECONDS, gap_words
+from rmqcluster.errors import CommandFailed
+from tests.backups.sim.cluster import CLASSIC, RECORD_BYTES, Cluster
+from tests.backups.sim.ledger import Cut, Loss, Violation, require
+from tests.backups.sim.place import Connection
+from tests.backups.sim.world import BATCH_MESSAGES, EVERY_SECONDS, KEPT_POINTS, KEY, Outcome, World, parsed_record
+
+_NAMES_A_LOSS = re.compile(r"(was purged|was deleted|had disappeared).*This is the last backup from before that")
+_DOUBTFUL = re.compile(r"up to (\d+) of its messages may have been consumed")
+SLACK_SECONDS = 45  # until the record is renewed, and the lease holder has read it
+
+
+def exists(point: Cut) -> bool:
+    return point_name(point.number) in point.place.share
+
+
+def source_of(world: World, outcome: Outcome) -> Cut | None:
+    """Return the point that a restore has named as its backup."""
+    # Two clusters may have made a point in the same second.
+    for point in sorted(world.ledger.points, key=lambda each: (each.cluster != outcome.cluster, -each.arrived)):
+        moment = in_both_zones(datetime.fromtimestamp(point.stamp, UTC))
+        if f"The backup is the point of {moment}, in {point.place.name}." in outcome.said:
+            return point
+    return None
+
+
+def check_listed_points(world: World) -> None:
+    outcome = world.list_points()
+    if '"points"' not in outcome.said:
+        return
+    rows = json.JSONDecoder().raw_decode(outcome.said[outcome.said.index('{\n  "points"') :])[0]["points"]
+    for row in rows:
+        place = world.places[row["place"]]
+        if row.get("damaged"):
+            require(place.is_tampered, "RP12", f"point {row['number']} is damaged, though nobody has touched it")
+            require(outcome.code, "RP12", "the list has a damaged point, and exits with 0")
+        elif place.is_mounted:
+            try:
+                _check_contents(world, Repository(Connection(place, lambda _: None), KEY).point(row["number"]))
+            except CommandFailed as error:
+                require(place.has_rotted, "RP12", f"point {row['number']} is listed, but {error}")
+
+
+def _check_contents(world: World, point) -> None:
+    cut = next(each for each in reversed(world.ledger.points) if each.stamp == point.summary.at.timestamp())
+    found: dict[str, bytes] = {}
+    for batch in point.batches():
+        name = point.queues[batch.queue].saved.name
+        found[name] = found.get(name, b"") + batch.records
+    for saved in point.saved_queues:
+        if saved.name == CLASSIC:
+            words = "".join(gap_words(gap) for gap in point.summary.gaps if gap.kind == GapKind.CLASSIC)
+            is_true = "unknown" in words if saved.left_out is None else bool(words) == bool(saved.left_out)
+            require(is_true, "RP6", f"{point} lacks {saved.left_out} messages, and says: {words}")
+        elif saved.omission:
+            kinds = {gap.kind for gap in point.summary.gaps}
+            require(kinds & {GapKind.UNREADABLE, GapKind.TOO_LARGE}, "RP6", f"{point} lacks {saved.name} in silence")
+        else:
+            expected = b"".join(entry.record for entry in cut.entries.get(saved.name, ()))
+            is_same = found.get(saved.name, b"") == expected and saved.messages * RECORD_BYTES == len(expected)
+            require(is_same, "RP2", f"{point} has other messages of {saved.name} than there were")
+
+
+def _is_exact(world: World, cluster: Cluster) -> bool:
+    """Whether the product can know the true order of all losses and points."""
+    return cluster.places_losses and not any(place.is_tampered for place in world.places.values())
+
+
+def _saved(world: World, loss: Loss) -> Cut | None:
+    """Return the last point before a loss, if that has any of the messages which the loss has removed."""
+    point = world.ledger.last_before(loss)
+    return point if point and not loss.removed.isdisjoint(point.entries.get(loss.queue, ())) else None
+
+
+def check_choice(world: World, cluster: Cluster, queue: str, outcome: Outcome, began: int) -> None:
+    """Judge a `restore --queue` without a time, which began at this place in the ledger's order."""
+    losses = [loss for loss in world.ledger.losses if (loss.cluster, loss.queue) == (cluster.name, queue)]
+    known = [loss for loss in losses if loss.is_known and loss.order < began]
+    point = source_of(world, outcome)
+    is_calm = cluster.is_reachable and all(each.is_mounted and not each.is_away for each in world.places.values())
+    is_exact = _is_exact(world, cluster) and is_calm
+    if point is None:
+        wanted = _saved(world, known[-1]) if known and known[-1] is losses[-1] else None
+        is_replaced = any(each.cluster != cluster.name for each in world.ledger.points)
+        if (
+            is_exact
+            and not is_replaced
+            and wanted
+            and exists(wanted)
+            and wanted.arrived < began
+            and outcome.code is not None
+        ):
+            require(_is_undone(cluster, wanted, queue), "RP10", f"point {wanted.number} was not found: {outcome.said}")
+        return
+    earlier_own = any(
+        each.cluster == cluster.name and each.arrived < point.arrived and exists(each) for each in world.ledger.points
+    )
+    require(point.cluster == cluster.name or not earlier_own, "RP10", f"{point.cluster}'s messages: {outcome.said}")
+    if not (named := _NAMES_A_LOSS.search(outcome.said)):
+        require(
+            not (known and is_exact) or "had lost most" in outcome.said, "RP10", f"no loss is named: {outcome.said}"
+        )
+        return
+    entries = point.entries.get(queue)
+    if entries is None:  # It has repeated the previous point's messages, since the queue had no leader.
+        require("COULD NOT BE READ" in outcome.said or outcome.code != 0, "RP6", f"no gap is named: {outcome.said}")
+        return
+    undone = [loss for loss in losses if world.ledger.last_before(loss) is point]
+    # The brokers do not report the deletion of a queue that was emptied first.
+    if is_exact and all(loss.is_known for loss in losses) and named[1] != "had disappeared":
+        require(undone, "RP10", f"point {point.number} is not the last one before any loss: {outcome.said}")
+    removed = set().union(*(loss.removed for loss in losses))
+    consumed = sum(entry not in removed for entry in entries)
+    announced = int(match[1]) if (match := _DOUBTFUL.search(outcome.said)) else 0
+    require(consumed <= announced, "RP10", f"{consumed} consumed messages come back: {outcome.said}")
+
+
+def _is_undone(cluster: Cluster, point: Cut, queue: str) -> bool:
+    return any((queue, entry.record) in cluster.written for entry in point.entries[queue][:1])
+
+
+def check_completed(world: World, runs: list[Outcome], queues: list[str] | None, promise: str = "RP9") -> None:
+    """Judge the runs of one restore, between which nobody has touched its queues. Only the last was undisturbed."""
+    begun = next((run for run in runs if run.written), None)
+    point = begun and source_of(world, begun)
+    if point is None or point.place.is_tampered:
+        return
+    require(runs[-1].code == 0, promise, f"a restore from point {point.number} cannot be completed: {runs[-1].said}")
+    written = Counter(row for run in runs for row in run.written)
+    for queue in point.entries.keys() & (queues or point.entries):
+        expected = Counter((queue, entry.record) for entry in point.entries[queue])
+        require(not expected - written, promise, f"{(expected - written).total()} messages of {queue} are missing")
+        twice = sum(count for row, count in (written - expected).items() if row[0] == queue)
+        require(twice <= 2 * BATCH_MESSAGES * (len(runs) - 1), promise, f"{twice} messages of {queue} came twice")
+
+
+def check_plan(world: World, planned: Outcome, done: Outcome) -> None:
+    """Judge a plan by the undisturbed restore that has followed it at once."""
+    if planned.code == 0 and done.code and "is missing" in done.said:
+        raise Violation("RP12", f"the plan has exited with 0, and then: {done.said}")
+    if planned.code and done.code == 0 and not any(place.loses_answers for place in world.places.values()):
+        raise Violation("RP12", f"the restore has worked, though its plan said: {planned.said}")
+
+
+def check_status(world: World) -> None:
+    said, risks = world.status()
+    record = parsed_record(world.shop.points_record)
+    if record is None:
+        return
+    require(not record.obstacle or record.obstacle.kind != ObstacleKind.FAULT, "RP1", f"it fails: {record.obstacle}")
+    own = [point for point in world.ledger.points if point.cluster == "shop"]
+    if own and said.last_point:
+        age_seconds = world.now - own[-1].seconds
+        require(said.last_point.age_seconds >= age_seconds - SLACK_SECONDS, "RP12", f"{age_seconds:.0f} s: {said.text}")
+        is_late = age_seconds > EVERY_SECONDS + LATE_SECONDS + SLACK_SECONDS
+        require(not is_late or RiskKind.POINTS in risks, "RP12", f"no point for {age_seconds:.0f} s, and no warning")
+
+
+def check_kept(world: World) -> None:
+    for place in world.places.values():
+        own = [point for point in world.ledger.points if point.place is place]
+        wanted = own[-KEPT_POINTS:]
+        if _is_exact(world, world.shop) and len({point.cluster for point in own}) == 1:
+            wanted += [_saved(world, loss) for loss in world.ledger.losses if loss.is_known]
+        for point in () if place.is_tampered else wanted:
+            if point in own and not exists(point):
+                require(world.limit_bytes, "RP8", f"point {point.number} has expired")
+
+
+def check_alive(world: World, since_seconds: float) -> None:
+    """Require a point since this time, at which all faults had ended."""
+    last = world.ledger.points[-1] if world.ledger.points else None
+    require(
+        last and last.seconds > since_seconds, "RP1", f"no point is made: {world.status()[0].text}, {world.status()[1]}"
+    )

@@ -1,0 +1,63 @@
+"""Bugs that the simulation has to find. Each replaces a piece of one function's source."""
+
+import inspect
+import textwrap
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from rmqcluster.backups.deciding import choosing, expiry, rescues, rules, succession
+from rmqcluster.backups.reading.leader_reports import QueueReading
+from rmqcluster.backups.restoring import restoring
+from rmqcluster.backups.storing.points.repository import Repository
+from rmqcluster.backups.storing.points.upkeep import RepositoryUpkeep
+from rmqcluster.cluster.core.risks import BackupFacts
+
+
+class Plant(NamedTuple):
+    function: Callable
+    right: str
+    wrong: str
+
+    def source(self) -> str:
+        text = textwrap.dedent(inspect.getsource(self.function))
+        assert text.count(self.right) == 1, f"{self.function.__qualname__} has changed; plant the bug anew"
+        return text.replace(self.right, self.wrong)
+
+    @contextmanager
+    def planted(self) -> Iterator[None]:
+        defined: dict = {}
+        exec("from __future__ import annotations\n" + self.source(), self.function.__globals__, defined)
+        original = self.function.__code__
+        self.function.__code__ = defined[self.function.__name__].__code__
+        try:
+            yield
+        finally:
+            self.function.__code__ = original
+
+
+PLANTS = {
+    "clocks order a purge": Plant(rescues._is_before, "listed_at < loss.index", "backup.stamp < loss.at"),
+    "an expired witness is forgotten": Plant(rescues._rescue, "if loss.id in each.record.witnesses}", "if False}"),
+    "a gap falls back to an older point": Plant(
+        rescues._rescue, "None, loss, witness, second_best=reader", "reader, loss, witness"
+    ),
+    "consumed messages are not announced": Plant(choosing._Chooser._before, "if rescue.doubtful:", "if False:"),
+    "an unfinished restore chooses anew": Plant(choosing.for_queues, "each.stamp == begun", "False"),
+    "a successor's messages are offered": Plant(
+        choosing.without_successors, "each.cluster_id in own_ids or", "True or"
+    ),
+    "pins are not carried": Plant(expiry.carried_pins, "(*holding, *", "(*(), *"),
+    "a restore does not mark its point": Plant(restoring._need, "backup.manifest.at.timestamp()", "None"),
+    "a late mark is overlooked": Plant(RepositoryUpkeep._put_back_needed, "&= self.needed(listing)", "= set()"),
+    "shared packs are removed": Plant(RepositoryUpkeep.remove, "if number not in numbers", "if number == highest"),
+    "any restore takes the destination": Plant(succession.obstacle, " if is_local else []", ""),
+    "a copy starts shovels": Plant(succession.is_copy, "cluster_id not in inventory.own_ids", "False"),
+    "missing packs are overlooked": Plant(
+        Repository.incomplete, "not pack_lists[number].items() <= sizes.items()", "False"
+    ),
+    "the service's clock is believed": Plant(BackupFacts.following, "earlier.unchanged_seconds + seconds", "0"),
+    "an unknown number is 0": Plant(rules.queue_gaps, "len(omitted) - len(counts)", "0"),
+    "messages in motion are dropped": Plant(QueueReading._quorum, 'tuple(self._parts["in_motion"])', "()"),
+    "clocks expire points": Plant(expiry.running_seconds, ", every_seconds), 3)", ", 10**9), 3)"),
+}

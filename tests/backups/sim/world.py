@@ -1,0 +1,350 @@
+"""Runs instances of the service and the operator's commands against clusters and places, in virtual time."""
+
+import hashlib
+import inspect
+import io
+import random
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import lru_cache
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from rmqcluster.backups.deciding import expiry
+from rmqcluster.backups.deciding.turn import InstanceTurn
+from rmqcluster.backups.model import held
+from rmqcluster.backups.model.message_choice import QueueChoice
+from rmqcluster.backups.reading import brokers, cut, definitions, leader_reports
+from rmqcluster.backups.restoring import batch_source, message_requests, sources
+from rmqcluster.backups.service import access, maker
+from rmqcluster.backups.service.loop import BackupService
+from rmqcluster.backups.service.settings import BackupServiceSettings
+from rmqcluster.backups.storing.points import checking, draft, objects, packs, point
+from rmqcluster.base import parallel
+from rmqcluster.base.config.settings import Secret
+from rmqcluster.cli.maintain import backup, backup_site, restore, restore_progress, wanted_backup
+from rmqcluster.cluster.core.points import PointsRecord
+from rmqcluster.cluster.core.risks import BackupFacts
+from rmqcluster.cluster.status import backups as status
+from rmqcluster.cluster.store import codec, fields
+from rmqcluster.deploy.backups.keys import Undecryptable
+from rmqcluster.destinations.directory import DirectoryDestination
+from rmqcluster.errors import RmqclusterError
+from tests.backups.sim.cluster import NODE, Brokers, Cluster
+from tests.backups.sim.ledger import Cut, Ledger, require
+from tests.backups.sim.place import Connection, Place
+
+START = datetime(2026, 3, 2, 9, 57, tzinfo=UTC).timestamp()
+EVERY_SECONDS = 60
+BATCH_MESSAGES = 10
+KEPT_POINTS = 3  # The tiers are short, so that points expire within a seed.
+SHARE = "/mnt/points"
+_SMALL = (
+    (expiry, "ALL_SECONDS", KEPT_POINTS * EVERY_SECONDS),
+    (expiry, "HOURLY_SECONDS", 15 * EVERY_SECONDS),
+    (draft, "PACK_BYTES", 5000),
+    (point, "READ_AHEAD_BYTES", 10_000),
+    (packs, "SETTLED_POINTS", 2),
+    (packs, "WASTE_BYTES_MIN", 500),
+    (leader_reports, "MERGED_BYTES_MAX", 4000),
+    (leader_reports, "MERGED_PARTS_MIN", 3),
+    (held, "BATCH_MESSAGES", BATCH_MESSAGES),
+    (batch_source, "_JOINED_MESSAGES", BATCH_MESSAGES),
+    (cut, "RETRY_SECONDS", 0),
+    (cut, "PAUSE_SECONDS", 0),
+)
+
+
+class Killed(BaseException):
+    """Ends a process. It is raised again by each later call, so no `finally` can do what a dead process could not."""
+
+
+class Key:
+    """Authenticates as age does, at a hundredth of the cost."""
+
+    fingerprint = "simulated"
+
+    def encrypt(self, data: bytes) -> bytes:
+        return hashlib.blake2b(data, digest_size=16).digest() + data
+
+    def decrypt(self, data: bytes) -> bytes:
+        if self.encrypt(data[16:]) != data:
+            raise Undecryptable("it is damaged")
+        return data[16:]
+
+
+KEY = Key()
+
+
+@dataclass(eq=False)
+class Process:
+    """An instance of the service, or a command."""
+
+    world: "World"
+    cluster: Cluster
+    host: str
+    is_dead: bool = False
+    is_busy: bool = False  # It is in the middle of a call, which something else has interrupted.
+    due: float = 0
+    service: BackupService | None = None
+    # Each is called with the name of each step, until it returns True.
+    interruptions: list[Callable[[str], object]] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.brokers = Brokers(self.cluster, self.world.ledger, self.step)
+
+    def step(self, what: str) -> None:
+        self.world.now += 0.003
+        for interruption in () if self.is_dead else tuple(self.interruptions):
+            if interruption(what):
+                self.interruptions.remove(interruption)
+        if self.is_dead:
+            raise Killed
+
+    def at_step(self, beginning: str, action: Callable[[], object], skipped: int = 0) -> None:
+        """Do something once, before a step whose name has this beginning."""
+
+        def interruption(what: str) -> bool:
+            nonlocal skipped
+            skipped -= what.startswith(beginning)
+            if skipped < 0:
+                action()
+            return skipped < 0
+
+        self.interruptions.append(interruption)
+
+    def kill(self) -> None:
+        self.is_dead = True
+
+    def clock(self) -> float:
+        return self.world.true_seconds() + self.world.skews.get(self.host, 0)
+
+    def connection(self, place: Place) -> Connection:
+        return Connection(place, self.step, lambda place, name: self.world.note_write(self, place, name))
+
+
+@lru_cache(maxsize=8)
+def parsed_record(text: str) -> PointsRecord | None:
+    return codec.unsigned(text, fields.points)
+
+
+class Access(access.BrokerAccess):
+    def __init__(self, process: Process) -> None:
+        self.session = None
+        self._process = process
+
+    def brokers(self) -> Brokers:
+        self._process.brokers.connect()
+        return self._process.brokers
+
+    def disconnect(self) -> None:
+        self._process.brokers.forget_cut()
+
+    def read_record(self):
+        text = self._process.brokers.reached("read the record").points_record
+        return text, parsed_record(text)
+
+    def swap(self, expected, record):
+        cluster = self._process.brokers.reached("swap")
+        if cluster.points_record == expected or f'"{record.instance}"' in cluster.points_record:
+            cluster.points_record = codec.sign("key", record, None, Secret("cookie"))
+        return parsed_record(cluster.points_record)
+
+    def _global_parameters(self):
+        return self._process.brokers.reached("read parameters").export()["definitions"]["global_parameters"]
+
+
+@dataclass
+class Outcome:
+    code: int | None  # None if the command was killed
+    said: str
+    written: list[tuple[str, bytes]]
+    cluster: str
+
+
+class World:
+    """The cluster "shop" and its destination: a share, or with `limit_bytes` a local volume on each host."""
+
+    def __init__(self, seed: int = 0, limit_bytes: int | None = None) -> None:
+        self.rng = random.Random(seed)
+        self.now = 0.0
+        self.limit_bytes = limit_bytes
+        self.ledger = Ledger()
+        self.skews: dict[str, float] = {}  # by host
+        self.places = {name: Place(name) for name in (("a", "b") if limit_bytes else (SHARE,))}
+        self.shop = self.new_cluster("shop")
+        self.writers = ["shop"]  # the last cluster that has written a point, and those that were told to take over
+        self.instances: list[Process] = []
+        self._started = 0
+        self._running: list[Process] = []  # The last one has interrupted the others.
+        self._inspected: dict[str, tuple] = {}
+
+    def true_seconds(self) -> float:
+        return START + self.now
+
+    def new_cluster(self, name: str) -> Cluster:
+        return Cluster(name, self.ledger, self.rng, self.true_seconds)
+
+    @contextmanager
+    def patched(self) -> Iterator["World"]:
+        def current() -> Process:
+            return self._running[-1]
+
+        def begin_cut(_zone: object) -> datetime:
+            at = datetime.fromtimestamp(current().clock(), UTC)
+            current().brokers.cut = Cut(current().cluster.name, at.timestamp(), self.ledger.next())
+            return at
+
+        def clock(read: Callable[[], float]) -> SimpleNamespace:
+            return SimpleNamespace(now=lambda _: datetime.fromtimestamp(read(), UTC))
+
+        names = random.Random(0)
+        with pytest.MonkeyPatch.context() as patch:
+            for module, name, value in _SMALL:
+                patch.setattr(module, name, value)
+            patch.setattr(parallel, "begin", _at_once)
+            patch.setattr(BackupService, "_renewing", lambda _: nullcontext())
+            patch.setattr(objects, "secrets", SimpleNamespace(token_hex=lambda size: names.randbytes(size).hex()))
+            patch.setattr(checking, "random", SimpleNamespace(shuffle=names.shuffle))
+            patch.setattr(maker, "datetime", SimpleNamespace(now=begin_cut))
+            patch.setattr(brokers, "datetime", clock(lambda: current().cluster.clock()))
+            patch.setattr(definitions, "read_through", lambda *_: current().brokers.reached("export").export())
+            patch.setattr(restore_progress, "end_for", lambda _: None)
+            for module in (sources, wanted_backup):
+                patch.setattr(module, "datetime", clock(self.true_seconds))
+            for module in (maker, backup_site):
+                patch.setattr(module, "open_storage", lambda to, *_: current().connection(self.places[str(to)]))
+            yield self
+
+    def start(self, host: str = "a", cluster: Cluster | None = None) -> Process:
+        """Start an instance of the service."""
+        self._started += 1
+        process = Process(self, cluster or self.shop, host, due=self.now)
+        destination = DirectoryDestination(Path(host if self.limit_bytes else SHARE))
+        settings = BackupServiceSettings(host, KEY, EVERY_SECONDS, destination, self.limit_bytes)
+        turn = InstanceTurn(host, f"i{self._started}", EVERY_SECONDS, lambda: self.now, process.clock)
+        way = Access(process)
+        process.service = BackupService(
+            settings, way, turn, lambda: maker.PointMaker(settings, way, lambda: None), lambda: self.now
+        )
+        self.instances.append(process)
+        return process
+
+    def run(self, seconds: float) -> None:
+        end = self.now + seconds
+        while True:
+            self.instances = [each for each in self.instances if not each.is_dead]
+            due = min((each for each in self.instances if not each.is_busy), key=lambda each: each.due, default=None)
+            if due is None or due.due >= end:
+                break
+            self.now = max(self.now, due.due)
+            with self._as(due):
+                pause = due.service.step()
+                due.due = self.now + max(pause, 0.001)
+            self._inspect(due.cluster)
+        self.now = max(self.now, end)
+
+    def note_write(self, process: Process, place: Place, name: str) -> None:
+        cluster = process.cluster.name
+        if self.limit_bytes:
+            used = sum(len(data) for name, data in place.share.items() if name.startswith(objects.PACKS))
+            require(used <= self.limit_bytes, "RP7", f"{place.name} has {used} bytes of packs")
+        is_point = (
+            name.startswith(objects.POINTS) and b'"abandoned":' not in objects.unsealed(KEY, place.objects[name])[:90]
+        )
+        attempt = process.brokers.cut
+        if is_point and place.is_mounted and attempt and not attempt.arrived:
+            require(cluster in self.writers, "RP11", f"{cluster} has written {name} without a takeover")
+            if cluster != self.writers[0]:
+                self.writers = self.writers[1:]
+                self.writers.sort(key=lambda writer: writer != cluster)
+            attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
+            attempt.arrived = self.ledger.next()
+            self.ledger.points.append(attempt)
+
+    def command(self, cluster: Cluster | None = None) -> Process:
+        """Return the process for one call of `restore` or `list_points`, so that it can be given interruptions."""
+        return Process(self, cluster or self.shop, "operator")
+
+    def restore(self, process: Process | None = None, **options: object) -> Outcome:
+        defaults = dict.fromkeys(("file", "at", "only")) | dict.fromkeys(("plan", "skip_refused", "as_json"), False)
+        run = inspect.getclosurevars(inspect.unwrap(restore.restore.callback)).nonlocals["function"]
+        return self._call(process, lambda deployment: run(deployment, yes=True, **defaults | options))
+
+    def list_points(self) -> Outcome:
+        def call(deployment):
+            return backup._list_points(deployment, deployment.backup_keys(), None, QueueChoice(), as_json=True)
+
+        return self._call(None, call)
+
+    def status(self, cluster: Cluster | None = None):
+        """Return what the status says about points, and its risks by their kind."""
+        facts = self._inspect(cluster or self.shop)
+        holder = SimpleNamespace(node=NODE, backups=facts, inspected_seconds=0)
+        store = SimpleNamespace(written={NODE: self.true_seconds()})
+        picture = SimpleNamespace(coordinator=holder, sources=SimpleNamespace(store=store))
+        return status.described(picture), {kind: risk for kind, risk in status.risks(picture) if risk}
+
+    def _inspect(self, cluster: Cluster):
+        earlier, then = self._inspected.get(cluster.name, (None, 0))
+        facts = BackupFacts(points=parsed_record(cluster.points_record)).following(earlier, self.now - then)
+        self._inspected[cluster.name] = facts, self.now
+        return facts
+
+    def _call(self, process: Process | None, command: Callable[[object], int]) -> Outcome:
+        process = process or self.command()
+        output, code, before = io.StringIO(), None, len(process.cluster.written)
+        with redirect_stdout(output), redirect_stderr(output), self._as(process):
+            try:
+                code = command(self._deployment(process))
+            except RmqclusterError as error:
+                code = int(error.exit_code)
+                output.write(str(error))
+        return Outcome(code, output.getvalue(), process.cluster.written[before:], process.cluster.name)
+
+    @contextmanager
+    def _as(self, process: Process) -> Iterator[None]:
+        self._running.append(process)
+        process.is_busy = True
+        try:
+            yield
+        except Killed:
+            assert process.is_dead
+        finally:
+            process.is_busy = False
+            self._running.pop()
+
+    def _deployment(self, process: Process) -> SimpleNamespace:
+        def ask(request, operator=None):
+            if isinstance(request, message_requests.BackupMessagesRequest):
+                return message_requests._VERBS[request.verb](process.brokers, request.argument, operator)
+            cluster = process.brokers.reached(request.verb)
+            answers = {
+                "read": cluster.export,
+                "declare": lambda: cluster.import_rows(request.argument),
+                "plugins": lambda: ["rabbitmq_shovel"],
+                "losses": lambda: brokers.REQUESTS["losses"](cluster, None),
+            }
+            return {"answer": answers[request.verb]()}
+
+        return SimpleNamespace(
+            target=SimpleNamespace(ask=ask),
+            task_database=lambda: "there is none",
+            backup_keys=lambda: SimpleNamespace(points=KEY),
+            backup_destination=lambda: None if self.limit_bytes else SHARE,
+            point_storages=lambda: [process.connection(place) for place in self.places.values() if self.limit_bytes],
+        )
+
+
+def _at_once(work: Callable, item: object) -> Future:
+    future: Future = Future()
+    try:
+        future.set_result(work(item))
+    except Exception as error:
+        future.set_exception(error)
+    return future
