@@ -114,7 +114,7 @@ rabbitmq-ui: client ## where the management consoles are
 	@$(CLUSTER) ui
 
 rabbitmq-purge: client ## delete every message in every queue (asks)
-	@$(CLUSTER) purge $(ASKED)
+	@$(CLUSTER) purge --all $(ASKED)
 
 redis-flush: client ## empty Redis; the brokers write their coordination keys again (asks)
 	@$(CLUSTER) redis-flush $(ASKED)

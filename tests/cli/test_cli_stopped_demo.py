@@ -32,7 +32,7 @@ def stopped(bare, tmp_path):
     "line",
     [
         *("queues", "queues --json", "history", "drain rmq1", "pause", "wait --timeout 0.1", "convert --all --plan"),
-        *("finalize --plan", "backup saved.zip", "messages peek orders", "purge --yes"),
+        *("finalize --plan", "backup saved.zip", "messages peek orders", "purge --all --yes"),
     ],
 )
 def test_a_stopped_demo(stopped, run, line):

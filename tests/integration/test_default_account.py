@@ -41,7 +41,7 @@ def test_the_default_account_is_made_at_the_founding_and_never_again(make_cluste
     assert read("/api/queues/shop/orders")["type"] == "quorum"
     assert [row["name"] for row in read("/api/operator-policies/shop")] == ["rmqcluster"]
     assert "orders" in cluster.ask(1, "queues")
-    cluster.ask(1, "purge", "--yes")  # it needs an administrator
+    cluster.ask(1, "purge", "--all", "--yes")  # it needs an administrator
     assert "shop" not in cluster.ask(1, "provision", "--plan")
 
     cluster.terminate()

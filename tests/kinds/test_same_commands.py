@@ -174,7 +174,7 @@ def test_a_purge_deletes_nothing_as_a_plan_or_without_consent(operator: Operator
     operator.run(f"messages import {QUEUE} kept.jsonl")
 
     plan = operator.json("purge --plan")
-    operator.run("purge", ExitCode.DEGRADED)
+    operator.run("purge --all", ExitCode.DEGRADED)
 
     operator.run(f"messages export {QUEUE} left.jsonl --remove")
     assert operator.read_messages("left.jsonl") == ["kept"]
@@ -223,8 +223,8 @@ def test_a_purge_names_its_cluster_and_never_falls_back_to_another(operator: Ope
     operator.write_messages("spared.jsonl", ["spared"])
     operator.run(f"messages import {QUEUE} spared.jsonl")
 
-    asked = operator.run("purge", ExitCode.DEGRADED)
-    misdirected = operator.execute([*absent.split(), "purge", "--yes"])
+    asked = operator.run("purge --all", ExitCode.DEGRADED)
+    misdirected = operator.execute([*absent.split(), "purge", "--all", "--yes"])
     operator.run(f"messages export {QUEUE} still-there.jsonl --remove")
 
     assert f"Cluster: {name}" in asked.stdout + asked.stderr

@@ -12,7 +12,7 @@ from rmqcluster.backups.deciding import rescues
 from rmqcluster.backups.deciding.rescues import Candidate, Rescue
 from rmqcluster.backups.model.contents import QueueName
 from rmqcluster.backups.model.message_choice import QueueChoice
-from rmqcluster.base.commands import Command, with_names
+from rmqcluster.base.commands import Command
 from rmqcluster.base.moments import in_both_zones
 from rmqcluster.base.text import listed, printable
 from rmqcluster.cluster.core.queues.purges import LossKind
@@ -174,9 +174,7 @@ class _Chooser:
         """Return the advice on how to restore from another backup."""
         if backup is None:
             return "No other backup has any"
-        words = with_names(f"restore {backup.argument}", **({"vhost": vhost} if (vhost := self.choice.vhost) else {}))
-        for name in self.choice.names:
-            words = with_names(words, queue=name)
+        words = f"restore {backup.argument} {self.choice.as_typed}"
         return f"For the {_total(backup, queues):,} in {backup.label}, type:  {Command(words)}"
 
 

@@ -1,10 +1,11 @@
 """Which queues' messages a command is to save or restore, and what the running cluster says about its queues."""
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Self
 
 from rmqcluster.backups.model.contents import QueueName
+from rmqcluster.base.commands import with_names
 from rmqcluster.base.reports import known_columns
 from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import listed, printable
@@ -18,10 +19,19 @@ class QueueChoice:
 
     names: tuple[str, ...] = ()
     vhost: str | None = None
+    # The other options of the command, as shell words, which advice to restore from another backup has to repeat.
+    other_options: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def is_everything(self) -> bool:
         return not self.names and self.vhost is None
+
+    @property
+    def as_typed(self) -> str:
+        """The options that choose these queues again, and the other options."""
+        vhost = [] if self.vhost is None else [with_names("", vhost=self.vhost)]
+        words = [*vhost, *(with_names("", queue=name) for name in self.names), *self.other_options]
+        return " ".join(map(str.strip, words))
 
     def among(self, queues: Collection[QueueName], place: str) -> set[QueueName]:
         """Return the chosen ones of these queues, which are in `place`.

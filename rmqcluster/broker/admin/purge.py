@@ -106,6 +106,13 @@ def summary(entries: list[Entry]) -> dict[str, Any]:
     }
 
 
+def extent(entries: list[Entry]) -> str:
+    """Say what a planned purge deletes, as the object of a sentence. The brokers' counts lag by some seconds."""
+    counts = [entry["ready"] for entry in entries if entry["outcome"] == PLANNED]
+    unknown = f", and {quantity(counts.count(None), 'queue')} not counted" if None in counts else ""
+    return f"every message in {quantity(len(counts), 'queue')} ({sum(filter(None, counts)):,} ready{unknown})"
+
+
 def _total(entries: list[Entry]) -> str:
     """Say how many of the queues were purged, or would be."""
     if not entries:

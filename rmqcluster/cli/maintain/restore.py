@@ -24,7 +24,7 @@ from rmqcluster.backups.restoring.restore_plan import (
     plan_restore,
 )
 from rmqcluster.backups.restoring.sources import RestoreSource
-from rmqcluster.base.commands import Command
+from rmqcluster.base.commands import Command, with_names
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain import restore_progress
 from rmqcluster.cli.maintain.backup_site import FROM, KEY, QUEUES, VHOST, site_of
@@ -95,7 +95,9 @@ def restore(
     in yours. In an empty directory, it first deploys the saved cluster on blank hosts. A restore may be interrupted and
     run again.
     """
-    options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over)
+    values = {"into": into, "from": address, "key": key_file, "hosts": hosts}
+    repeated = _words(values, {"add": add, "skip-refused": skip_refused, "plan": plan, "json": as_json})
+    options = RestoreOptions(QueueChoice(queues, vhost, repeated), into, add, start_over)
     wanted = WantedBackup(file, at, address, key_file, hosts, rehearse)
     run = RunOptions(plan, yes, as_json)
     if abandon:
@@ -126,6 +128,12 @@ def restore(
         return code
 
 
+def _words(values: Mapping[str, object], flags: Mapping[str, bool]) -> tuple[str, ...]:
+    """Return the given options as they are typed. Advice repeats neither `--yes` nor `--start-over`."""
+    given = (with_names("", **{name: str(value)}).strip() for name, value in values.items() if value is not None)
+    return (*given, *(f"--{name}" for name, is_set in flags.items() if is_set))
+
+
 def _on_blank_hosts(
     deployment: AnyDeployment, wanted: WantedBackup, options: RestoreOptions, run: RunOptions, *, skip_refused: bool
 ) -> int:
@@ -134,7 +142,7 @@ def _on_blank_hosts(
 
     if wanted.file is None and wanted.at is None:
         wanted = replace(wanted, at=restore_progress.begun_from())
-    with wanted.opened(deployment, None, QueueChoice()) as found:
+    with wanted.opened(deployment, None, options.choice) as found:
         site = lost_site.rebuild(found, wanted.address, wanted.hosts, run)
         if run.only_plan:
             return int(ExitCode.OK)
@@ -162,9 +170,12 @@ def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:
     return int(ExitCode.OK)
 
 
-def _say_how_to_continue(source: RestoreSource) -> None:
+def _say_how_to_continue(source: RestoreSource, planned: RestorePlan) -> None:
     if source.argument:  # The half-restored queues may be in a newer backup by then.
-        warn(f"To continue from the same backup, begin the command with:  {Command(f'restore {source.argument}')}")
+        choice = planned.options.choice
+        only = f"--only {planned.only}" if planned.only and choice.is_everything else ""
+        words = " ".join(filter(None, ("restore", source.argument, only, choice.as_typed)))
+        warn(f"To continue from the same backup, type:  {Command(words)}")
 
 
 def run_restore(
@@ -210,7 +221,7 @@ def _carry_out(
         with waiting_for("the restore", warn) as say:
             restored = restoring.carry_out(site, backup, restore_plan, say)
     except (RmqclusterError, KeyboardInterrupt, SystemExit):
-        _say_how_to_continue(source)
+        _say_how_to_continue(source, restore_plan)
         raise
     for warning in (
         *map(reports.refused_text, restored.refused),
@@ -219,7 +230,7 @@ def _carry_out(
     ):
         warn(warning)
     if restored.failed_queues:
-        _say_how_to_continue(source)
+        _say_how_to_continue(source, restore_plan)
     error = restoring.unfinished(restore_plan, restored)
     if source.offer and source.offer.emptied and options.into is None and not error:
         try:

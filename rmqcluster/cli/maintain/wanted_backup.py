@@ -14,7 +14,6 @@ from rmqcluster.backups.restoring import point_choice, sources
 from rmqcluster.backups.restoring.point_choice import WantedTime
 from rmqcluster.backups.restoring.sources import RestoreSource
 from rmqcluster.backups.storing.points.point_list import PointList
-from rmqcluster.base.commands import shell_word
 from rmqcluster.base.moments import parse_moment
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.backup_site import keys_of, points_of, site_of
@@ -64,12 +63,7 @@ class WantedBackup:
             if self.is_rehearsed:
                 source = point_choice.for_rehearsal(points, time)
             elif choice.is_everything:
-                source = point_choice.whole(points, time, only, self._options())
+                source = point_choice.whole(points, time, only, choice.as_typed)
             else:
                 source = point_choice.for_queues(site, points, time, choice)
             yield FoundBackup(source, keys, has_own_key, points)
-
-    def _options(self) -> str:
-        """Return the options that a command needs in order to restore another of the same points to the same place."""
-        given = {"--from": self.address, "--key": self.key_file, "--hosts": self.hosts}
-        return " ".join(f"{option} {shell_word(str(value))}" for option, value in given.items() if value is not None)

@@ -4,6 +4,7 @@ from contextlib import nullcontext
 
 import click
 
+from rmqcluster.broker.admin.purge import extent
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.runner import Printout, Question, RunOptions, confirm, recorded, render, run_options
 from rmqcluster.cli.session import json_option, target_options
@@ -16,22 +17,23 @@ from rmqcluster.operate.targets.requests import PurgeRequest
 @click.command()
 @click.argument("queues", nargs=-1, metavar="[QUEUE]...", shell_complete=queue_names)
 @click.option("--vhost", metavar="V", shell_complete=vhost_names, help="Purge only queues in this virtual host.")
+@click.option("--all", "is_all", is_flag=True, help="Purge every queue of the cluster.")
 @json_option
 @target_options()
 @run_options
-def purge(target: ClusterTarget, queues: tuple[str, ...], vhost: str | None, options: RunOptions) -> int:
-    """Delete every message in these queues, or in all queues if you name none. It asks first.
+def purge(target: ClusterTarget, queues: tuple[str, ...], vhost: str | None, is_all: bool, options: RunOptions) -> int:
+    """Delete every message in these queues, in those of a virtual host, or in all. It shows their counts, and asks.
 
     Streams keep their messages, and so do consumers that have not yet acknowledged them.
     """
+    if is_all and queues:
+        raise click.UsageError("--all purges every queue, so it takes no QUEUE")
+    if not (is_all or queues or vhost is not None or options.only_plan):
+        raise click.UsageError("nothing was purged. Name the queues or a --vhost, or give --all for every queue")
     if not (options.only_plan or options.yes):
-        is_chosen = bool(queues) or vhost is not None
-        if is_chosen:
-            say(target.ask(PurgeRequest(True, queues, vhost))["text"], err=True)
-        confirm(
-            Question(f"This deletes every message in {'these queues' if is_chosen else 'every queue'}. Continue?"),
-            options,
-        )
+        planned = target.ask(PurgeRequest(True, queues, vhost))
+        say(planned["text"], err=True)
+        confirm(Question(f"This deletes {extent(planned['queues'])}. Continue?"), options)
     with ended_in_order(), nullcontext() if options.only_plan else recorded():
         answer = target.ask(PurgeRequest(options.only_plan, queues, vhost))
     if options.only_plan:

@@ -9,14 +9,14 @@ import pytest
 
 from rmqcluster.backups.model.contents import Inventory, Replicated
 from rmqcluster.backups.model.summary import Pin
-from rmqcluster.backups.restoring import message_restoring
+from rmqcluster.backups.restoring import message_restoring, restoring
 from rmqcluster.backups.storing.points.writer import PointWriter
 from rmqcluster.cli.local.plain_hosts import PlainHosts
 from rmqcluster.cli.maintain import wanted_backup
 from rmqcluster.cluster.core.points import Gap, GapKind
 from rmqcluster.deploy.backups.keys import BackupKeys
 from rmqcluster.destinations.storage import StorageFailed
-from rmqcluster.errors import CommandFailed, ExitCode
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ExitCode
 from tests.backups.points.rig import KEY, MemoryStorage
 from tests.support import points
 from tests.support.backup_rig import NODES, queue
@@ -126,6 +126,29 @@ def test_a_later_deletion_of_the_few_new_messages_does_not_hide_the_purge(run, q
 
     assert (code, queues.messages["orders"]) == (0, ORDERS)
     assert "restore --at 2026-03-02T10:33:00+01:00 --queue orders" in said
+
+
+@pytest.mark.usefixtures("purged")
+def test_a_hint_at_another_point_keeps_the_options_that_were_typed(run, queues):
+    queues.wait(seconds=60)
+    queues.delete("orders")
+    queues.point()
+
+    said = run("restore", "--queue", "orders", "--into", "my copy", "--plan")[1]
+
+    assert "restore --at 2026-03-02T10:33:00+01:00 --queue orders --into 'my copy' --plan\n" in said
+
+
+@pytest.mark.usefixtures("purged")
+def test_the_command_that_continues_a_restore_is_whole_and_does_not_start_over(run, monkeypatch):
+    def interrupt(*_):
+        raise BrokerUnavailable("the broker has stopped")
+
+    monkeypatch.setattr(restoring, "carry_out", interrupt)
+
+    said = run(*UNDO, "--into", "copy", "--start-over")[1]
+
+    assert "restore --at 2026-03-02T10:31:00+01:00 --queue orders --into copy\n" in said
 
 
 @pytest.mark.parametrize("words", [(), ("--at", "09:31:01Z")])

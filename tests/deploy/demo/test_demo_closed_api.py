@@ -46,7 +46,7 @@ def test_commands_work_or_name_the_setting():
         demo.run("--demo", "provision", "--yes")
         assert queues(demo)["orders"] == "quorum"
 
-        for words in (("messages", "peek", "orders"), ("purge", "--yes"), ("finalize", "--yes")):
+        for words in (("messages", "peek", "orders"), ("purge", "--all", "--yes"), ("finalize", "--yes")):
             assert f"remove {SETTING}" in demo.run("--demo", *words, code=ExitCode.UNREACHABLE)
         with demo.connection(1) as connection:
             assert connection.channel().basic_get("orders")[2] == b"kept"

@@ -18,7 +18,15 @@ def test_an_old_demo_is_refused_only_while_it_runs(rig, capsys, release):  # noq
         state.save(rig.demo.with_node(replace(member, release=release)))
     before = json.dumps(rig.demo, default=str)
 
-    for command in ("up", "scale 5 --yes", "restart --yes", "rotate --all --yes", "start 1", "purge --yes", "pause"):
+    for command in (
+        "up",
+        "scale 5 --yes",
+        "restart --yes",
+        "rotate --all --yes",
+        "start 1",
+        "purge --all --yes",
+        "pause",
+    ):
         assert main.run(["--demo", *command.split()]) == OperationRefused.exit_code, command
         assert "Update to 0.19.0 first" in capsys.readouterr().err, command
 

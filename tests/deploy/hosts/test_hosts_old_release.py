@@ -33,7 +33,7 @@ def install(site, **versions):
 @pytest.mark.parametrize(
     ("versions", "commands", "named"),
     [
-        (("0.18.2",) * 3, ("up --yes", "restart --yes", "purge --yes", "pause"), ["mq1", "mq2", "mq3"]),
+        (("0.18.2",) * 3, ("up --yes", "restart --yes", "purge --all --yes", "pause"), ["mq1", "mq2", "mq3"]),
         (("0.19.0", "0.19.0", "0.18.2"), ("up --yes", "scale 1 --yes"), ["mq3"]),
     ],
 )

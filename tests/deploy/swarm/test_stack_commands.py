@@ -1,5 +1,6 @@
 """The commands for the whole stack, against an engine on a socket: what is asked and changed, and its end."""
 
+import io
 import os
 import shutil
 import signal
@@ -8,17 +9,19 @@ from typing import Any
 
 import pytest
 
+from rmqcluster.broker.admin import purge
 from rmqcluster.cli.swarm.opening import place
 from rmqcluster.deploy.swarm.deploy import acts
 from rmqcluster.deploy.swarm.project import directory, environment
 from rmqcluster.operate.targets.choice import TheStack
+from rmqcluster.operate.targets.requests import PurgeRequest
 from rmqcluster.operate.targets.stack import StackTarget
 from tests.deploy.swarm.stack_places import made
 from tests.support.engine_server import HERE, TEMPLATE, EngineServer, Run, frame
 from tests.support.terminal import Terminal
 
 TOP = Path(__file__).parents[3]
-CHANGING = ("down", "restart", "purge", "redis-flush", "postgres-drop-db")
+CHANGING = ("down", "restart", "redis-flush", "postgres-drop-db")
 
 
 @pytest.mark.parametrize("typed", ["", "other", "FOG", "fog "])
@@ -79,6 +82,29 @@ def test_clean_works_with_the_image_that_is_deployed(
     assert run("clean", "--name", "fog", **deployed.environment)[0] == 0
     (job,) = [body for body in deployed.bodies if body]
     assert job["TaskTemplate"]["ContainerSpec"]["Image"] == "host/path@sha256:1"
+
+
+@pytest.mark.parametrize("answer", ["", "n\n"])
+def test_a_purge_of_every_queue_needs_its_option_shows_the_counts_and_asks(
+    deployed: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch, answer: str
+) -> None:
+    rows = [{"name": "orders", "messages": 1200}, {"name": "down"}, {"name": "log", "messages": 9, "type": "stream"}]
+    asked = []
+
+    def ask(_: StackTarget, request: PurgeRequest) -> dict[str, Any]:
+        asked.append(request)
+        return purge.summary([purge.planned({"vhost": "/", **row}) for row in rows])
+
+    monkeypatch.setattr(StackTarget, "ask", ask)
+    monkeypatch.setattr("sys.stdin", io.StringIO(answer))
+    assert [run("purge", "--yes", *words, **deployed.environment)[0] for words in ((), ("--all", "orders"))] == [64, 64]
+
+    code, _, err = run("purge", "--all", **deployed.environment)
+
+    assert (code, asked, deployed.changes) == (1, [PurgeRequest(only_plan=True)], [])
+    assert "orders: would be purged (1200 ready)" in err
+    assert "2 queues (1,200 ready, and 1 queue not counted)" in err
+    assert "stopped: nothing further was done" in err
 
 
 @pytest.mark.parametrize("command", CHANGING)

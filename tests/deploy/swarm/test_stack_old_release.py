@@ -59,7 +59,7 @@ def test_a_job_that_fails_leaves_the_release_unknown(deployed, engine, monkeypat
 
 
 @pytest.mark.usefixtures("run")
-@pytest.mark.parametrize("command", ["up", "restart --yes", "purge --yes", "backup b.zip", "pause", "status"])
+@pytest.mark.parametrize("command", ["up", "restart --yes", "purge --all --yes", "backup b.zip", "pause", "status"])
 def test_an_old_stack_only_shows_its_status(deployed, engine, monkeypatch, capsys, command):
     deploy(deployed, engine, recorded="0.18.2")
     deployed.commands.append(frame("HEALTHY\n"))

@@ -17,6 +17,7 @@ from rmqcluster.cli.main import cli
 from rmqcluster.cli.swarm import changes
 from rmqcluster.deploy.swarm.deploy.inside import Inside
 from rmqcluster.operate.targets import stack_commands
+from rmqcluster.operate.targets.stack import StackTarget
 from tests.support.common import PATIENCE_SECONDS
 from tests.support.engine_server import EngineServer, Run
 
@@ -137,11 +138,11 @@ def test_every_other_command_gets_the_demo_from_either_place(path, monkeypatch) 
             main.run(words)
 
 
-@pytest.mark.parametrize("command", ["purge", "redis-flush", "postgres-drop-db"])
+@pytest.mark.parametrize("command", ["purge --all", "redis-flush", "postgres-drop-db"])
 def test_a_command_for_the_demo_leaves_the_stack_alone(deployed: EngineServer, run: Run, command: str) -> None:
-    assert run("--demo", command, "--yes", **deployed.environment)[0] != 0
-    assert run("--demo", "--stack", ".", command, "--yes")[0] == 64
-    assert run(command, "--yes", TARGET="demo")[0] == 64
+    assert run("--demo", *command.split(), "--yes", **deployed.environment)[0] != 0
+    assert run("--demo", "--stack", ".", *command.split(), "--yes")[0] == 64
+    assert run(*command.split(), "--yes", TARGET="demo")[0] == 64
     assert deployed.asked == []
 
 
@@ -185,12 +186,13 @@ def test_a_printed_command_keeps_its_names_on_the_way_into_the_stack(passed, nam
     assert passed(words) == ["convert", "--vhost=/fog", "--", name]
 
 
-@pytest.mark.parametrize("command", ["restart", "purge", "down", "clean", "redis-flush", "postgres-drop-db"])
+@pytest.mark.parametrize("command", ["restart", "purge --all", "down", "clean", "redis-flush", "postgres-drop-db"])
 def test_a_question_names_the_stack(deployed: EngineServer, run: Run, monkeypatch, command: str) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
     monkeypatch.setattr(changes, "deployed_members", lambda _: ["rabbitmq1"])
+    monkeypatch.setattr(StackTarget, "ask", lambda *_: {"text": "", "queues": []})
 
-    code, _, err = run(command, **deployed.environment)
+    code, _, err = run(*command.split(), **deployed.environment)
 
     assert (code, deployed.changes) == (1, [])
     assert "Cluster: stack fog. " in err

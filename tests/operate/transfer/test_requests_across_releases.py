@@ -107,25 +107,25 @@ def test_a_purge_deletes_only_after_a_yes(place, between, stack):
     plan = json.loads(run("purge", "--plan", "--json")[1])
     outcomes = {entry["name"]: entry["outcome"] for entry in plan["queues"] if entry["vhost"] == place.vhost}
     assert (plan["outcome"], outcomes) == ("planned", {"a": "planned", "log": "left_alone"})
-    code, out, err = run("purge", typed="n\n")
+    code, out, err = run("purge", "--all", typed="n\n")
     assert (code, out.strip(), "Cluster: stack fog. This deletes" in err, place.count("a")) == (1, "", True, 3)
 
-    code, out, _ = run("purge", typed="y\n")
+    code, out, _ = run("purge", "--all", typed="y\n")
     assert (code, f"{place.vhost} a: purged" in out, place.count("a")) == (0, True, 0), out
-    done = json.loads(run("purge", "--yes", "--json")[1])
+    done = json.loads(run("purge", "--all", "--yes", "--json")[1])
     assert (done["outcome"], bool(done["queues"])) == ("done", True)
 
 
 def test_plain_hosts_are_purged_as_far_as_the_administrator_has_rights(place, capsys):
     place.queue("a", messages=numbered(3))
 
-    assert main.run(["purge", "--yes", "--json"]) == 1
+    assert main.run(["purge", "--all", "--yes", "--json"]) == 1
     result = json.loads(capsys.readouterr().out)
     failures = [(entry["name"], entry["error"]) for entry in result["queues"] if entry["outcome"] == "failed"]
     assert (result["outcome"], failures, place.count("a")) == ("incomplete", [("a", "HTTP 401")], 3)
 
     admit_administrator(place)
-    assert main.run(["purge", "--yes"]) == 0, capsys.readouterr()
+    assert main.run(["purge", "--all", "--yes"]) == 0, capsys.readouterr()
     assert place.count("a") == 0
 
 
