@@ -161,7 +161,9 @@ def test_one_client_per_room() -> None:
 
 
 def test_only_the_registry_knows_the_kinds_of_servers_for_restore_points() -> None:
-    kind = re.compile(r"(S3|Sftp)(Destination|Storage)|table\.BACKUP_S|[\"']BACKUP_S|destinations\.(s3|sftp)")
+    kind = re.compile(
+        r"(S3|Sftp)(Destination|Storage)|table\.BACKUP_S(3|SH)_|[\"']BACKUP_S(?!EALED)|destinations\.(s3|sftp)"
+    )
     naming = {path.relative_to(PACKAGE) for path in MODULES if kind.search(path.read_text())}
 
     assert {str(path) for path in naming if path.parts[0] != "destinations"} == {"base/config/table.py"}

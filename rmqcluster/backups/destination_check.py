@@ -19,7 +19,7 @@ from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.rollout.model import RolloutPlan
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.registry import configured_destination, open_storage, with_secrets
 from rmqcluster.destinations.storage import UNFINISHED, Storage, StorageFailed, temporary_name
 from rmqcluster.errors import OperationRefused, RmqclusterError
@@ -34,7 +34,7 @@ class DestinationFindings(NamedTuple):
     warnings: Sequence[str] = ()
 
 
-def try_out(destination: Destination, key: BackupKey, *, only_plan: bool) -> DestinationFindings:
+def try_out(destination: BackupDestination, key: BackupKey, *, only_plan: bool) -> DestinationFindings:
     """Read from the destination and, without `only_plan`, try all that the writer of points relies on.
 
     Raises OperationRefused if that fails, or if its points have another key.

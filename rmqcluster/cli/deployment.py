@@ -20,7 +20,7 @@ from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import RmqclusterError, WrongArgument
 from rmqcluster.operate.targets.base import ClusterTarget
@@ -76,7 +76,7 @@ class ClusterDeployment(ABC, Generic[Target]):
         """Return the cluster's directory as it is now, sealed with these keys, or None if it has no such directory."""
         return None
 
-    def backup_destination(self) -> Destination | None:
+    def backup_destination(self) -> BackupDestination | None:
         """Return the destination in BACKUP_TO, if there is one that this host can open. Raises ConfigurationError."""
         return None
 

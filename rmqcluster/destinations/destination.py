@@ -21,7 +21,7 @@ class DestinationHost(NamedTuple):
     setting: str  # the variable that names it
 
 
-class Destination(ABC):
+class BackupDestination(ABC):
     """Where restore points go. A kind is a frozen dataclass with a row in `registry.py`."""
 
     START: ClassVar[str]  # how its addresses begin

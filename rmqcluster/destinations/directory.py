@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 
 
 @dataclass(frozen=True, slots=True)
-class DirectoryDestination(Destination):
+class DirectoryDestination(BackupDestination):
     START = "/"
     FORM = "the absolute path of a directory"
 

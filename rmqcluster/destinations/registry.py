@@ -8,7 +8,7 @@ from typing import Any
 
 from rmqcluster.base.config import table
 from rmqcluster.base.config.sources import Reader
-from rmqcluster.destinations.destination import TO, Destination
+from rmqcluster.destinations.destination import TO, BackupDestination
 from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.directory_storage import DirectoryStorage, Disks
 from rmqcluster.destinations.patience import PATIENCE_SECONDS
@@ -34,7 +34,7 @@ def _open_directory(destination: DirectoryDestination, disks: Disks | None, pati
     return DirectoryStorage(destination.path, disks, patience_seconds)
 
 
-KINDS: Mapping[type[Destination], Callable[[Any, Disks | None, float], Storage]] = {
+KINDS: Mapping[type[BackupDestination], Callable[[Any, Disks | None, float], Storage]] = {
     S3Destination: _open_s3,
     SftpDestination: _open_sftp,
     DirectoryDestination: _open_directory,
@@ -47,7 +47,7 @@ FORMS = " or ".join(kind.FORM for kind in KINDS)
 SERVER_FORMS = " or ".join(kind.FORM for kind in KINDS if kind is not DirectoryDestination)
 
 
-def configured_destination(settings: Mapping[str, str]) -> Destination | None:
+def configured_destination(settings: Mapping[str, str]) -> BackupDestination | None:
     """Return the destination in BACKUP_TO, or None if points go to the local volume. Raises ConfigurationError."""
     address = settings.get(TO, "").strip()
     return parse_destination(address, settings) if address else None
@@ -58,7 +58,7 @@ def with_secrets(reader: Reader) -> dict[str, str]:
     return {**reader.values, **{row.name: reader.optional(row) or "" for row in SETTINGS if row.secret}}
 
 
-def parse_destination(address: str, settings: Mapping[str, str], source: str = TO) -> Destination:
+def parse_destination(address: str, settings: Mapping[str, str], source: str = TO) -> BackupDestination:
     """Return the destination at `address`, with its login from `settings`.
 
     Raises ConfigurationError, in which `source` names the setting or option that gave the address.
@@ -72,7 +72,7 @@ def parse_destination(address: str, settings: Mapping[str, str], source: str = T
 
 
 def open_storage(
-    destination: Destination, disks: Disks | None = None, patience_seconds: float = PATIENCE_SECONDS
+    destination: BackupDestination, disks: Disks | None = None, patience_seconds: float = PATIENCE_SECONDS
 ) -> Storage:
     """Return a storage, which connects when it is first used. Raises ConfigurationError.
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from rmqcluster.base.config import parse, table
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.destinations.destination import Destination, DestinationHost, server_of, split_url
+from rmqcluster.destinations.destination import BackupDestination, DestinationHost, server_of, split_url
 from rmqcluster.errors import ConfigurationError
 
 S3_ENDPOINT = table.BACKUP_S3_ENDPOINT.name
@@ -30,7 +30,7 @@ _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICA
 
 
 @dataclass(frozen=True, slots=True)
-class S3Destination(Destination):
+class S3Destination(BackupDestination):
     START = "s3://"
     FORM = "s3://BUCKET/PREFIX"
     SETTINGS = (

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import ClassVar, Self
 
 from rmqcluster.base.config import table
-from rmqcluster.destinations.destination import TO, Destination, DestinationHost, server_of, split_url
+from rmqcluster.destinations.destination import TO, BackupDestination, DestinationHost, server_of, split_url
 from rmqcluster.errors import ConfigurationError
 
 SSH_KEY_FILE = table.BACKUP_SSH_KEY_FILE.name
@@ -20,7 +20,7 @@ _HOST_KEY = re.compile(r"(?<![^\s,])(ssh-ed25519|ssh-rsa|ecdsa-sha2-nistp(?:256|
 
 
 @dataclass(frozen=True, slots=True)
-class SftpDestination(Destination):
+class SftpDestination(BackupDestination):
     START = "sftp://"
     FORM = "sftp://USER@HOST[:PORT]/PATH"
     SETTINGS = (table.BACKUP_SSH_KEY_FILE, table.BACKUP_SSH_HOST_KEY)

@@ -84,7 +84,7 @@ class SftpStorage:
                 self.delete(name)
 
     def spare_bytes(self) -> int | None:
-        def free(client: SFTPClient, _: CallProgress) -> int | None:
+        def free(client: SFTPClient, _progress: CallProgress) -> int | None:
             try:
                 _, answer = _extended(client, "statvfs@openssh.com", self._destination.path)
                 _, block_bytes, blocks, _, available = struct.unpack_from(">5Q", answer.get_remainder())
@@ -166,7 +166,7 @@ def _sync(client: SFTPClient, file: SFTPFile) -> None:
             raise
 
 
-def _extended(client: SFTPClient, extension: str, *arguments: str | bytes) -> tuple[int, Message]:
+def _extended(client: SFTPClient, extension: str, *arguments: object) -> tuple[int, Message]:
     """Send a request for which paramiko has no method."""
     answer: tuple[int, Message] = client._request(CMD_EXTENDED, extension, *arguments)  # type: ignore[attr-defined]
     return answer

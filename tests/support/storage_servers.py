@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 
 from rmqcluster.deploy.demo import conda, downloads
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.registry import parse_destination
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.redis_server import free_port
@@ -51,7 +51,7 @@ class StorageServer:
         self._environment = {"PATH": os.environ["PATH"], "HOME": str(directory)}
         self._process: subprocess.Popen[bytes] | None = None
 
-    def destination(self, below: str = "", **changes: str) -> Destination:
+    def destination(self, below: str = "", **changes: str) -> BackupDestination:
         """Return the destination of these settings, or a folder below it."""
         settings = self.settings | changes
         return parse_destination(f"{settings['BACKUP_TO']}/{below}", settings)

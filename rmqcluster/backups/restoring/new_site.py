@@ -5,7 +5,7 @@ from collections.abc import Collection, Mapping
 
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.deploy.backups.cluster_files import OUTSIDE, ClusterFiles, SavedFile
-from rmqcluster.destinations.destination import TO, Destination
+from rmqcluster.destinations.destination import TO, BackupDestination
 
 _KEY_FILE = f"{OUTSIDE}/backup_ssh_key"
 _ONE_NODE = re.compile(r"\s*node\.(?:hostname|id)\s*==\s*(\S+)\s*")
@@ -22,7 +22,7 @@ def on_swarm(saved: ClusterFiles, nodes: Collection[str]) -> ClusterFiles:
 
 
 def with_destination(
-    saved: ClusterFiles, kind: type[Destination], address: str, login: Mapping[str, str], key: bytes
+    saved: ClusterFiles, kind: type[BackupDestination], address: str, login: Mapping[str, str], key: bytes
 ) -> ClusterFiles:
     """Return the files with the address and the login that have just worked, since the saved ones may be revoked.
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from rmqcluster.base.config import backup_service, table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups.keys import BackupKey, parse_keys
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.registry import configured_destination, with_secrets
 from rmqcluster.errors import ConfigurationError
@@ -19,7 +19,7 @@ class BackupServiceSettings:
     host: str
     key: BackupKey
     every_seconds: float
-    destination: Destination
+    destination: BackupDestination
     local_limit_bytes: int | None = None  # None unless the destination is this host's local volume
     sealed_directory: Path | None = None
 

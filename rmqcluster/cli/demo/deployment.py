@@ -43,7 +43,7 @@ from rmqcluster.deploy.demo import (
 )
 from rmqcluster.deploy.demo.change import DemoRequest
 from rmqcluster.deploy.demo.state import HOST, DemoState
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.directory_storage import DirectoryStorage
 from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import ExitCode, OperationRefused, WrongArgument
@@ -73,7 +73,7 @@ class Demo(LocalDeployment[DemoTarget]):
     def key_directory(self) -> Path:
         return self.target.directory
 
-    def backup_destination(self) -> Destination | None:
+    def backup_destination(self) -> BackupDestination | None:
         return backups.destination(state.load(self.target.directory))
 
     def point_storages(self) -> list[ReadableStorage]:

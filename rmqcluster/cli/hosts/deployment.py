@@ -21,7 +21,7 @@ from rmqcluster.deploy.backups.service_setup import destination_of
 from rmqcluster.deploy.hosts import layout
 from rmqcluster.deploy.hosts.backups import saved_files
 from rmqcluster.deploy.swarm.project import gitignore
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import (
@@ -58,7 +58,7 @@ class SshHosts(ClusterDeployment[SshTarget]):
     def sealed_directory(self, keys: BackupKeys) -> bytes:
         return sealing.seal(saved_files(self.target.project, keys), keys)
 
-    def backup_destination(self) -> Destination | None:
+    def backup_destination(self) -> BackupDestination | None:
         destination = self._destination()
         return None if isinstance(destination, DirectoryDestination) else destination
 
@@ -67,7 +67,7 @@ class SshHosts(ClusterDeployment[SshTarget]):
         directories = [str(destination)] if isinstance(destination, DirectoryDestination) else []
         return points.storages(self.target.fleet(), directories, self.backup_keys())
 
-    def _destination(self) -> Destination | None:
+    def _destination(self) -> BackupDestination | None:
         return destination_of(self.target.directory, self.target.project.variables)
 
     def keep_from_git(self, backup: Path) -> list[str]:

@@ -27,7 +27,7 @@ from rmqcluster.cli.parts import POSTGRES, RABBITMQ, REDIS, is_tool_call
 from rmqcluster.cli.terminal import ended_in_order, say
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.cluster.control import members
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.registry import configured_destination
 from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import (
@@ -95,7 +95,7 @@ class PlainHosts(LocalDeployment[HostsTarget]):
         is_member = host_settings.settings_file(os.environ) == host_settings.HOST_FILE
         return host_settings.HOST_FILE.parent if is_member else None
 
-    def backup_destination(self) -> Destination | None:
+    def backup_destination(self) -> BackupDestination | None:
         return configured_destination(Reader(os.environ, host_settings.settings_file(os.environ), lenient=True).values)
 
     def point_storages(self) -> list[ReadableStorage]:

@@ -20,7 +20,7 @@ from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.terminal import waiting_for, warn
 from rmqcluster.deploy.backups.cluster_files import ENV
 from rmqcluster.deploy.backups.keys import KEY_FILE, BackupKeys, read_keys
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.registry import SERVER_FORMS, open_storage, parse_destination
 from rmqcluster.errors import OperationRefused
 
@@ -46,7 +46,7 @@ FROM = click.option(
 )
 
 
-def destination_at(address: str) -> Destination:
+def destination_at(address: str) -> BackupDestination:
     """Return the destination that `--from` names. Its login is in the environment, or else in `.env`."""
     variables = Reader(os.environ, Path(ENV), lenient=True).values
     return parse_destination(address if "://" in address else str(Path(address).absolute()), variables, "--from")

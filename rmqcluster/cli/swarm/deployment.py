@@ -36,7 +36,7 @@ from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import MEMBERS
 from rmqcluster.deploy.swarm.project import gitignore, wanted
 from rmqcluster.deploy.swarm.project.directory import build as build_images
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import ConfigurationError
 from rmqcluster.operate.targets.stack import StackTarget
@@ -78,7 +78,7 @@ class Stack(ClusterDeployment[StackTarget]):
             say(f"warning: the backup lacks a file: {reason}", err=True)
         return sealing.seal(files, keys)
 
-    def backup_destination(self) -> Destination | None:
+    def backup_destination(self) -> BackupDestination | None:
         return destination_of(self.target.project.directory, self.target.project.variables)
 
     def point_storages(self) -> list[ReadableStorage]:

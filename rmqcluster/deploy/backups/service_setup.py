@@ -11,7 +11,7 @@ from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups import sealing
 from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, BackupKeys, ensure_keys, find_keys
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.registry import KEY_FILES, configured_destination
 from rmqcluster.errors import Busy, ConfigurationError
 
@@ -25,7 +25,7 @@ def is_wanted(variables: Mapping[str, str]) -> bool:
     return reader.given(table.BACKUP_TO) if switch is None else switch
 
 
-def destination_of(directory: Path, variables: Mapping[str, str]) -> Destination | None:
+def destination_of(directory: Path, variables: Mapping[str, str]) -> BackupDestination | None:
     """Return the destination as this host reaches it, or None for the local volume. Raises ConfigurationError."""
     key_files = {
         name: str(directory / os.path.expanduser(path))  # noqa: PTH111 - pathlib's can raise
@@ -58,7 +58,7 @@ class BackupSetup:
     """What the next deployment gives to the backup service, beside its settings."""
 
     directory: Path  # where the key files belong
-    destination: Destination | None
+    destination: BackupDestination | None
     keys: BackupKeys
     is_key_new: bool  # it is in no file until `store_keys` is called
     files: ClusterFiles

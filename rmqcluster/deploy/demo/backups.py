@@ -28,7 +28,7 @@ from rmqcluster.deploy.backups.service_setup import destination_of, is_wanted
 from rmqcluster.deploy.demo import layout, proc, services, setups, state, tasks
 from rmqcluster.deploy.demo.state import MARKER, DemoState, ServiceState
 from rmqcluster.deploy.rollout.model import Companion
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.registry import KEY_FILES
 from rmqcluster.errors import ConfigurationError
 
@@ -92,7 +92,7 @@ def store(demo: DemoState, values: Values) -> None:
         write_file(directory(demo) / ENV, env_file.with_values(b"", ENV, values))
 
 
-def destination(demo: DemoState) -> Destination | None:
+def destination(demo: DemoState) -> BackupDestination | None:
     """Return the destination in BACKUP_TO, if there is one. Raises ConfigurationError."""
     return destination_of(demo.directory, stored(demo))
 

@@ -22,7 +22,7 @@ from rmqcluster.deploy.hosts.facts import FileSet, HostFacts, digest
 from rmqcluster.deploy.hosts.libraries import Libraries
 from rmqcluster.deploy.hosts.release import PackedRelease
 from rmqcluster.deploy.hosts.systemd import quoted_path
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.directory import DirectoryDestination
 
 _CREDENTIALS = PurePosixPath("/run/credentials", layout.BACKUP_UNIT)
@@ -114,7 +114,7 @@ class BackupUnit:
     member_settings: Mapping[str, str]
     nodes: Sequence[str]
     keys: BackupKeys
-    destination: Destination | None
+    destination: BackupDestination | None
     destination_key: bytes = b""  # the content of its key file
 
     @property

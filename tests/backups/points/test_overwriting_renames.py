@@ -14,7 +14,7 @@ from paramiko import SFTPClient
 from rmqcluster.backups import destination_check
 from rmqcluster.backups.storing.points.upload import PointOvertaken
 from rmqcluster.backups.storing.points.writer import PointWriter
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.registry import open_storage
 from rmqcluster.destinations.storage import Storage, StorageFailed
@@ -27,7 +27,7 @@ BACKLOG = {"orders": {1: b"first"}}
 
 @dataclass
 class Place:
-    destination: Destination
+    destination: BackupDestination
     ours: Storage
     theirs: Storage
     before_rename: Callable[[], object] | None = None  # is called once, before a file in points/ gets its name
@@ -51,7 +51,7 @@ def place(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(Path, "replace", interrupted(Path.replace))
     monkeypatch.setattr(SFTPClient, "rename", interrupted(SFTPClient.rename))
     with ExitStack() as stack:
-        destination: Destination = DirectoryDestination(tmp_path)
+        destination: BackupDestination = DirectoryDestination(tmp_path)
         if request.param == "rclone":
             destination = stack.enter_context(rclone_server(tmp_path)).destination()
         made = Place(destination, *(stack.enter_context(closing(open_storage(destination))) for _ in range(2)))

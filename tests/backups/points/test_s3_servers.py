@@ -17,7 +17,7 @@ import pytest
 
 from rmqcluster.backups.destination_check import try_out
 from rmqcluster.backups.storing.points.writer import PointWriter
-from rmqcluster.destinations.destination import Destination
+from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.registry import configured_destination, open_storage
 from rmqcluster.destinations.storage import StorageFailed
 from rmqcluster.errors import OperationRefused
@@ -39,7 +39,7 @@ class Bucket(ThreadingHTTPServer):
         self.refusals: dict[str, tuple[int, str]] = {}  # by method: the status, and the content of the error
         self.requests: list[tuple[str, str]] = []  # each one's host and path
 
-    def destination(self, **changes: str) -> Destination:
+    def destination(self, **changes: str) -> BackupDestination:
         settings = {"BACKUP_TO": "s3://vault", "BACKUP_S3_KEY_ID": "hushed-id", "BACKUP_S3_SECRET": "hushed"}
         endpoint = f"http://127.0.0.1:{self.server_port}"
         return configured_destination({**settings, "BACKUP_S3_ENDPOINT": endpoint, **changes})
@@ -131,11 +131,11 @@ def bucket() -> Iterator[Bucket]:
         yield server
 
 
-def warnings_of(destination: Destination) -> list[str]:
+def warnings_of(destination: BackupDestination) -> list[str]:
     return list(try_out(destination, KEY, only_plan=False).warnings)
 
 
-def refusal_of(destination: Destination) -> str:
+def refusal_of(destination: BackupDestination) -> str:
     with pytest.raises(OperationRefused) as caught:
         warnings_of(destination)
     return str(caught.value)
