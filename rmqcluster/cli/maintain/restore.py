@@ -24,7 +24,7 @@ from rmqcluster.backups.restoring.restore_plan import (
     plan_restore,
 )
 from rmqcluster.backups.restoring.sources import RestoreSource
-from rmqcluster.base.commands import Command
+from rmqcluster.base.commands import Command, with_names
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain import restore_progress
 from rmqcluster.cli.maintain.backup_site import FROM, KEY, QUEUES, VHOST, site_of
@@ -105,7 +105,10 @@ def restore(
     in yours. In an empty directory, it first deploys the saved cluster on blank hosts. A restore may be interrupted and
     run again.
     """
-    options = RestoreOptions(QueueChoice(queues, vhost), into, add, start_over, takes_over=take_over)
+    values = {"into": into, "from": address, "key": key_file, "hosts": hosts}
+    flags = {"add": add, "take-over": take_over, "skip-refused": skip_refused, "plan": plan, "json": as_json}
+    choice = QueueChoice(queues, vhost, _words(values, flags))
+    options = RestoreOptions(choice, into, add, start_over, takes_over=take_over)
     wanted = WantedBackup(file, at, address, key_file, hosts, rehearse)
     run = RunOptions(plan, yes, as_json)
     if abandon:
@@ -138,6 +141,12 @@ def restore(
         return code
 
 
+def _words(values: Mapping[str, object], flags: Mapping[str, bool]) -> tuple[str, ...]:
+    """Return the given options as they are typed. Advice repeats neither `--yes` nor `--start-over`."""
+    given = (with_names("", **{name: str(value)}).strip() for name, value in values.items() if value is not None)
+    return (*given, *(f"--{name}" for name, is_set in flags.items() if is_set))
+
+
 def _on_blank_hosts(
     deployment: AnyDeployment, wanted: WantedBackup, options: RestoreOptions, run: RunOptions, *, skip_refused: bool
 ) -> int:
@@ -146,7 +155,7 @@ def _on_blank_hosts(
 
     if wanted.file is None and wanted.at is None:
         wanted = replace(wanted, at=restore_progress.begun_from())
-    with wanted.opened(deployment, None, QueueChoice(), takes_over=True) as found:
+    with wanted.opened(deployment, None, options.choice, takes_over=True) as found:
         site = lost_site.rebuild(found, wanted.address, wanted.hosts, run)
         if run.only_plan:
             return int(ExitCode.OK)
@@ -180,9 +189,12 @@ def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:
     return int(ExitCode.OK)
 
 
-def _say_how_to_continue(source: RestoreSource) -> None:
+def _say_how_to_continue(source: RestoreSource, planned: RestorePlan) -> None:
     if source.argument:  # The half-restored queues may be in a newer backup by then.
-        warn(f"To continue from the same backup, begin the command with:  {Command(f'restore {source.argument}')}")
+        choice = planned.options.choice
+        only = f"--only {planned.only}" if planned.only and choice.is_everything else ""
+        words = " ".join(filter(None, ("restore", source.argument, only, choice.as_typed)))
+        warn(f"To continue from the same backup, type:  {Command(words)}")
 
 
 def run_restore(
@@ -230,7 +242,7 @@ def _carry_out(
         with waiting_for("the restore", warn) as say:
             restored = restoring.carry_out(site, backup, restore_plan, say)
     except (RmqclusterError, KeyboardInterrupt, SystemExit):
-        _say_how_to_continue(source)
+        _say_how_to_continue(source, restore_plan)
         raise
     for warning in (
         *map(reports.refused_text, restored.refused),
@@ -239,7 +251,7 @@ def _carry_out(
     ):
         warn(warning)
     if restored.failed_queues:
-        _say_how_to_continue(source)
+        _say_how_to_continue(source, restore_plan)
     error = restoring.unfinished(restore_plan, restored)
     if source.offer and source.offer.emptied and options.into is None and not error:
         try:
