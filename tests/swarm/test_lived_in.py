@@ -67,7 +67,7 @@ def test_its_backup_restores_into_a_blank_stack(stack):
 
     stack.succeeds("clean", "--name", NAME)
     stack.succeeds("up", "--yes")
-    stack.succeeds("restore", "backup.zip")
+    stack.succeeds("restore", "backup.zip", "--take-over")
 
     with visited(stack) as home:
         home.assert_routes()

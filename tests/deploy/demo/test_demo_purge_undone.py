@@ -69,6 +69,7 @@ def test_a_restore_point_undoes_a_purge_and_a_deletion(demo):
     output = demo.run(*UNDO)
 
     assert ("was purged by" in output, " IST (" in output) == (True, True)
+    assert "may have been consumed" not in output, "the log shows that nothing came between point and purge"
     assert "restored before" in demo.run(*UNDO, code=1)
     await_point(demo, len(NEW + ORDERS))
     lose(demo, "queue_delete")
