@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from rmqcluster.backups.restoring import message_restoring
+from rmqcluster.errors import CommandFailed
 from tests.support.backup_rig import binding, exchange, permission, queue, user
 from tests.support.purged_shop import Shop, numbered
 
@@ -124,6 +126,20 @@ def test_the_file_from_before_a_purge_stays_for_two_weeks(queues, nights):
     assert numbers() == [2, 14, 15, 16]
     nights(1)
     assert numbers() == [15, 16, 17]
+
+
+def test_the_file_that_an_unfinished_restore_needs_stays_until_that_is_given_up(run, queues, nights, monkeypatch):
+    def fail(*_):
+        raise CommandFailed("the connection broke")
+
+    nights(1)
+    monkeypatch.setattr(message_restoring, "carry_out", fail)
+    assert run(*UNDO, "--add")[0] == 1
+    nights(4)
+    assert numbers() == [1, 3, 4, 5]
+    assert run("restore", "--abandon", "--yes")[0] == 0
+    nights(1)
+    assert numbers() == [4, 5, 6]
 
 
 def test_a_clock_that_jumps_ahead_does_not_end_the_pin_at_once(queues, nights):

@@ -79,6 +79,8 @@ def for_queues(site: BackupSite, found: PointList, wanted: WantedTime | None, ch
     points = _all(found)
     present = sources.present(site, points[-1].at)
     listed = found.candidates(choice, site.contents().own_ids)
+    if listed[points[-1]].is_watched:  # Only a comparison of clocks could say that the brokers may have missed a loss.
+        present = replace(present, queues=None)
     candidates = {}
     for previous, point in zip([None, *points], points, strict=False):
         candidate = replace(listed[point], label=point.label, argument=f"--at {point.time}")

@@ -131,7 +131,8 @@ def check_choice(world: World, cluster: Cluster, queue: str, outcome: Outcome, b
     if entries is None:  # It has repeated the previous point's messages, since the queue had no leader.
         require("COULD NOT BE READ" in outcome.said or outcome.code != 0, "RP6", f"no gap is named: {outcome.said}")
         return
-    undone = [loss for loss in losses if world.ledger.last_before(loss) is point]
+    # While a queue does not change, the points of two hosts are as good as each other.
+    undone = [last for last in map(world.ledger.last_before, losses) if last and last.entries.get(queue) == entries]
     # The brokers do not report the deletion of a queue that was emptied first.
     if is_exact and all(loss.is_known for loss in losses) and named[1] != "had disappeared":
         require(undone, "RP10", f"point {point.number} is not the last one before any loss: {outcome.said}")

@@ -9,7 +9,7 @@ from tests.backups.sim import judge
 from tests.backups.sim.cluster import Cluster
 from tests.backups.sim.ledger import require
 from tests.backups.sim.place import Place
-from tests.backups.sim.world import EVERY_SECONDS, SHARE, Outcome, Process, World
+from tests.backups.sim.world import EVERY_SECONDS, KEPT_POINTS, SHARE, Outcome, Process, World, utc
 
 QUEUES = ("orders", "mails")
 ACTIONS = 22
@@ -43,6 +43,8 @@ class Schedule:
         self.shop.rows["parameters"] = [SHOVEL]
         for name in QUEUES:
             self.shop.publish(name, rng.randrange(30))
+        if rng.random() < 0.4:
+            self.set_a_clock()
         self._start_missing()
         world.run(1)
         faults = [self.set_a_clock, self.kill_the_service, self.freeze_the_service, self.fail_the_destination]
@@ -94,10 +96,15 @@ class Schedule:
     def _place(self) -> Place:
         return self.world.places[self._instance().host if self.world.limit_bytes else SHARE]
 
-    def _during_a_point(self, action: Callable[[], object], instance: Process | None = None) -> None:
+    def _during_a_point(
+        self, action: Callable[[], object], instance: Process | None = None, step: str | None = None
+    ) -> None:
         instance = instance or self._instance()
-        step = self.rng.choice(_STEPS)
-        instance.at_step(step, action, self.rng.randrange(3 if step else 45))
+        if step is None:
+            step = self.rng.choice(_STEPS)
+            instance.at_step(step, action, self.rng.randrange(3 if step else 45))
+        else:
+            instance.at_step(step, action)
         self.world.run(EVERY_SECONDS)
         instance.interruptions.clear()
 
@@ -132,6 +139,9 @@ class Schedule:
         name = name or rng.choice([*lost, *lost, *QUEUES])
         world.run(self.shop.lag_seconds)
         runs: list[Outcome] = []
+        # The oldest of the last points is about to expire.
+        ageing = [point for point in world.ledger.points if point.cluster == "shop"][-KEPT_POINTS - 1 :][:1]
+        at = utc(ageing[0].stamp) if ageing and rng.random() < 0.25 else None
 
         def attempt(*, is_disturbed: bool) -> None:
             command, began = world.command(), world.ledger.next()
@@ -139,17 +149,19 @@ class Schedule:
                 step = rng.choice(("write", "advance", "declare", "get packs"))
                 command.at_step(step, partial(world.run, rng.choice((1, 5)) * EVERY_SECONDS), rng.randrange(3))
             if is_disturbed:
-                command.at_step(rng.choice(("write", "advance", "")), command.kill, rng.randrange(12))
-            runs.append(world.restore(command, queues=(name,), add=True))
+                step = rng.choice(("write", "advance", "advance", ""))
+                command.at_step(step, command.kill, rng.randrange(3 if step else 40))
+            runs.append(world.restore(command, queues=(name,), at=at, add=True))
             self._trace(f"        restore {name}: {runs[-1].code}\n{runs[-1].said}")
-            judge.check_choice(world, self.shop, name, runs[-1], began)
+            if at is None:
+                judge.check_choice(world, self.shop, name, runs[-1], began)
 
-        if rng.random() < 0.4:
-            planned = world.restore(queues=(name,), plan=True)
+        if rng.random() < 0.25:
+            planned = world.restore(queues=(name,), at=at, plan=True)
             attempt(is_disturbed=False)
             judge.check_plan(world, planned, runs[-1])
         elif rng.random() < 0.3:
-            self._during_a_point(partial(attempt, is_disturbed=True))
+            self._during_a_point(partial(attempt, is_disturbed=True), step="delete points" if at else None)
         else:
             attempt(is_disturbed=True)
         if runs and runs[-1].code is None and "done:" not in runs[-1].said and self._is_unfinished(name):
@@ -201,6 +213,8 @@ class Schedule:
         place.is_away, place.capacity_bytes, place.loses_answers = False, None, 0
 
     def unmount(self) -> None:
+        if self.copy is not None:  # It would have hosts and mount points of its own.
+            return
         place = self._place()
         self._during_a_point(partial(setattr, place, "is_mounted", False))
         self.world.run(6 * EVERY_SECONDS)

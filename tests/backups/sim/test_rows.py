@@ -1,7 +1,6 @@
 """Single stories in the simulated world, each of which once ended with lost or wrong messages, or in silence."""
 
 import json
-from datetime import UTC, datetime
 from functools import partial
 
 import pytest
@@ -11,7 +10,7 @@ from rmqcluster.cluster.core.points import ObstacleKind
 from rmqcluster.cluster.core.risks import RiskKind
 from tests.backups.sim import judge
 from tests.backups.sim.schedule import LIMIT_BYTES, SHOVEL
-from tests.backups.sim.world import EVERY_SECONDS, SHARE, World
+from tests.backups.sim.world import EVERY_SECONDS, SHARE, World, utc
 
 MINUTE = EVERY_SECONDS
 UNDO = {"queues": ("orders",)}
@@ -39,10 +38,6 @@ def begin(world, count):
     world.start()
     world.run(1)
     return waiting(world.shop)
-
-
-def utc(seconds):
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
@@ -139,6 +134,17 @@ def test_a_purge_during_a_cut_is_placed_by_the_log(world, step, number):
     world.run(10 * MINUTE)
 
     assert judge.source_of(world, world.restore(**UNDO)).number == number
+
+
+def test_a_clock_that_is_behind_does_not_make_a_loss_of_consumed_messages(world):
+    world.skews["a"] = -90_000
+    orders = begin(world, 5)
+    world.shop.purge("orders")
+    world.shop.publish("orders", 30)
+    world.run(2 * MINUTE)
+    world.shop.consume("orders", 30)
+
+    assert (world.restore(**UNDO).code, waiting(world.shop)) == (0, orders)
 
 
 def test_the_plan_says_how_many_may_have_been_consumed_between_point_and_purge(world):

@@ -341,6 +341,11 @@ class World:
         )
 
 
+def utc(seconds: float) -> str:
+    """Return a Unix time as `--at` takes it."""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
 def _at_once(work: Callable, item: object) -> Future:
     future: Future = Future()
     try:
