@@ -21,7 +21,7 @@ from typing import Self
 
 from rmqcluster.backups.model.batches import SavedQueue
 from rmqcluster.backups.model.contents import QueueName
-from rmqcluster.backups.model.losses import LossRecord, Witness
+from rmqcluster.backups.model.losses import LossRecord, WitnessRecord
 from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 
 KEPT_SECONDS = 14 * 24 * 3600  # how long a loss is remembered
@@ -125,7 +125,7 @@ def record_for(
     witnesses = dict(earlier.witnesses)
     for loss in fresh:
         witness = _last_before(loss, backups)
-        witnesses[loss.id] = Witness(witness.stamp, _listed_at(witness, loss)) if witness else Witness(None)
+        witnesses[loss.id] = WitnessRecord(witness.stamp, _listed_at(witness, loss)) if witness else WitnessRecord(None)
     # A loss stays as long as its witness, so that a clock which has jumped ahead forgets none that can be undone.
     losses = {
         loss.id: loss

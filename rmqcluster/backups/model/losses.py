@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, Self
 from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 
 
-class Witness(NamedTuple):
+class WitnessRecord(NamedTuple):
     """The last backup before a loss. It is written down, since an older one would look like it once it is gone."""
 
     stamp: float | None  # its Unix time, which only names it; None if there was no backup
@@ -21,7 +21,7 @@ class LossRecord:
 
     losses: tuple[PlacedLoss, ...] = ()
     since: float = math.inf  # the Unix time from which it lacks none
-    witnesses: Mapping[str, Witness] = field(default_factory=dict)  # by the loss's id; only backups have them
+    witnesses: Mapping[str, WitnessRecord] = field(default_factory=dict)  # by the loss's id; only backups have them
 
     @property
     def is_known(self) -> bool:
@@ -51,7 +51,7 @@ class LossRecord:
             for row in value["losses"]
         )
         witnesses = {
-            loss_id: Witness(None if stamp is None else float(stamp), _whole(listed_at))
+            loss_id: WitnessRecord(None if stamp is None else float(stamp), _whole(listed_at))
             for loss_id, (stamp, listed_at) in dict(value.get("witnesses", {})).items()
         }
         return cls(losses, math.inf if value["since"] is None else float(value["since"]), witnesses)

@@ -51,10 +51,12 @@ def test_a_local_volume_never_makes_room_with_the_point_that_is_being_restored(l
     outcome = local.restore(command, **UNDO)
     if is_killed:
         local.run(10 * MINUTE)
-        assert "restore --abandon" in local.status()[0].text
+    meanwhile = local.status()[0].text
+    if is_killed:
         outcome = local.restore(**UNDO)
 
     assert (outcome.code, waiting(local.shop)) == (0, orders)
+    assert "restore --abandon" in meanwhile
     local.run(3 * MINUTE)
     assert len(local.ledger.points[-1].entries["orders"]) == 170, "the restored queue is saved again"
 

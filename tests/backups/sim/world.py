@@ -48,7 +48,7 @@ _SMALL = (
     (expiry, "ALL_SECONDS", KEPT_POINTS * EVERY_SECONDS),
     (expiry, "HOURLY_SECONDS", 15 * EVERY_SECONDS),
     (draft, "PACK_BYTES", 5000),
-    (point, "READ_AHEAD_BYTES", 10_000),
+    (point, "READ_AHEAD_BYTES", 4000),
     (packs, "SETTLED_POINTS", 2),
     (packs, "WASTE_BYTES_MIN", 500),
     (leader_reports, "MERGED_BYTES_MAX", 4000),
