@@ -138,7 +138,7 @@ class _Chooser:
         if losses := [rescue for rescue in self.found if rescue.queue in queues]:
             return self._before(losses, queues)
         if self.begun is not None:
-            return BackupOffer(self.begun, (f"A restore of {_names(queues)} from this backup is unfinished.",))
+            return self._continued(self.begun, queues)
         if (backup := self._last_with_messages(queues)) is None:
             raise refusal(f"no backup has any message of {_names(queues)}")
         why = f"No purge of {_names(queues)} is known. This is the last backup with messages for it."
@@ -151,6 +151,8 @@ class _Chooser:
         named = [rescue for rescue in losses if rescue.loss and int(rescue.at) == until.timestamp()]
         if any(rescue.backup for rescue in named) or (named and not _of_second(self.backups, until)):
             return self._before(named, queues)
+        if self.begun and self.begun.at <= until and not _of_second(self.backups, until):
+            return self._continued(self.begun, queues)  # The backup that this time chose may have expired since.
         backup = last_until(self.backups, until)
         if _total(backup, queues):
             return BackupOffer(backup)
@@ -207,6 +209,9 @@ class _Chooser:
         unsaved = [other for other in incident if other.backup is None]
         lines += [f"note: {_what_happened(other)}, which cannot be restored" for other in unsaved[-NOTES_MAX:]]
         return BackupOffer(rescue.backup, tuple(lines))
+
+    def _continued(self, backup: Candidate, queues: Collection[QueueName]) -> BackupOffer:
+        return BackupOffer(backup, (f"A restore of {_names(queues)} from this backup is unfinished.",))
 
     def _last_with_messages(self, queues: Collection[QueueName], until: datetime | None = None) -> Candidate | None:
         earlier = (backup for backup in reversed(self.backups) if until is None or backup.at <= until)

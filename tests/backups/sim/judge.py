@@ -42,8 +42,14 @@ def exists(point: Cut) -> bool:
 
 def source_of(world: World, outcome: Outcome) -> Cut | None:
     """Return the point that a restore has named as its backup."""
-    # Two clusters may have made a point in the same second.
-    for point in sorted(world.ledger.points, key=lambda each: (each.cluster != outcome.cluster, -each.arrived)):
+    records = {record for _, record in outcome.written}
+
+    def likelihood(point: Cut) -> tuple[bool, bool, int]:
+        """Two clusters or two instances may have made a point in the same second."""
+        saved = {entry.record for entries in point.entries.values() for entry in entries}
+        return records <= saved, point.cluster == outcome.cluster, point.arrived
+
+    for point in sorted(world.ledger.points, key=likelihood, reverse=True):
         moment = in_both_zones(datetime.fromtimestamp(point.stamp, UTC))
         if f"The backup is the point of {moment}, in {point.place.name}." in outcome.said:
             return point

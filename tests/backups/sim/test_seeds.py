@@ -9,7 +9,7 @@ from tests.backups.sim.schedule import run_seed
 SEARCHED_SEEDS = 600
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(5), 1079])  # In the last, a repeated `--at` once chose another point.
 def test_a_seed_keeps_the_promises(seed):
     run_seed(seed)
 
