@@ -42,11 +42,11 @@ def exists(point: Cut) -> bool:
 
 def source_of(world: World, outcome: Outcome) -> Cut | None:
     """Return the point that a restore has named as its backup."""
-    records = {record for _, record in outcome.written}
+    records = set(outcome.written)
 
     def likelihood(point: Cut) -> tuple[bool, bool, int]:
         """Two clusters or two instances may have made a point in the same second."""
-        saved = {entry.record for entries in point.entries.values() for entry in entries}
+        saved = {(queue, entry.record) for queue, entries in point.entries.items() for entry in entries}
         return records <= saved, point.cluster == outcome.cluster, point.arrived
 
     for point in sorted(world.ledger.points, key=likelihood, reverse=True):
