@@ -113,7 +113,8 @@ ALLOWED = [
     ),
     row_of(
         "late_overflow",
-        "When a policy gives `reject-publish` to an existing queue, that overrides its `x-overflow: drop-head`.",
+        "When an operator policy gives `reject-publish` to an existing queue, that overrides its "
+        "`x-overflow: drop-head`.",
         causes.LATE_OVERFLOW,
     ),
     row_of(

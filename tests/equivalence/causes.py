@@ -115,11 +115,12 @@ def is_waiting_or_refused(difference, flow):
 def overrides_overflow(flow):
     """A classic queue prefers its argument, and a quorum queue its policy."""
     scene = flow.scene
+    imposed = [one for one in scene.steps if isinstance(one, Policy) and one.is_of_operator]
     return (
         flow.refuses
         and scene.was_declared_with(flow.name, "x-overflow")
         and scene.queues[flow.name].alone.get("overflow") == "drop-head"
-        and any(one.get("overflow") == "reject-publish" for one in scene.policies_of(flow.name, only_late=True))
+        and any(one.definition.get("overflow") == "reject-publish" for one in imposed)
         and flow.exceeds(flow.published)
     )
 

@@ -87,7 +87,8 @@ TO_SOURCE, DIRECT = Publish("a1", "M", "q2", commits=False), Publish("a1", "m", 
 REQUEUE, EXCLUSIVE = Settle("a1", "nack", requeue=True), Consume("b1", "q1", "c2", exclusive=True)
 INVALID = Consume("a1", "q1", "c1", {"x-stream-offset": "first"})
 DROPS_HEAD, PRIORITIES = DROPS | {"overflow": "drop-head"}, {"max-priority": 5}
-OVERRIDDEN = [Declare("a1", "q1", {"x-overflow": "drop-head"}), policy(REFUSES), BURST]
+OVERRIDDEN = [Declare("a1", "q1", {"x-overflow": "drop-head"}), replace(policy(REFUSES), is_of_operator=True), BURST]
+CORRECTED = [OVERRIDDEN[0], policy(REFUSES), BURST]
 REVERSED = [Declare("a1", "q1", {"x-overflow": "reject-publish"}), policy(DROPS_HEAD), BURST]
 TWO_PRIORITIES = [Publish("a1", f"m{at}", "q1", count=20, properties={"priority": at}) for at in (1, 2)]
 LATE_DLX, QUORUM_ONLY = [DECLARE, policy(REFUSES_DLX), BURST], [policy(DROPS | {"target-group-size": 3}), BURST]
@@ -171,6 +172,7 @@ CASES = [
     (None, scene(DROPS, [BURST], seen(1, got="abc", held=2002), seen(got="a", held=2000))),
     (None, scene({}, [BURST], seen(got="abc", held=2002), seen(got="a", held=2000))),
     ("late_overflow", scene(REFUSES, OVERRIDDEN, seen(10, told="ack"), seen(11, told="nack"), classic=DROPS_HEAD)),
+    (None, scene(REFUSES, CORRECTED, seen(10, told="ack"), seen(11, told="nack"), classic=DROPS_HEAD)),
     (None, scene(REFUSES, OVERRIDDEN[1:], seen(10, told="ack"), seen(11, told="nack"), classic=DROPS_HEAD)),
     (None, scene(DROPS_HEAD, OVERRIDDEN, seen(10, told="ack"), seen(11, told="nack"))),
     (None, scene(DROPS_HEAD, REVERSED, seen(10, told="nack"), seen(10, told="ack"), classic=REFUSES)),

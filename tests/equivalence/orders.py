@@ -106,7 +106,8 @@ def mixes_dead_letters(flow):
         if any(map(ne, alone, ours)):
             return False
     is_fanned_out = any(len(flow.scene.targets(step)) > 1 for step in flow.publications)
-    return all(map(_source_of, swap)) or is_fanned_out or _is_committed_with_source(swap, flow)
+    is_cycle = any(source in flow.scene.downstream(flow.name) for source in map(_source_of, swap))
+    return all(map(_source_of, swap)) or is_fanned_out or is_cycle or _is_committed_with_source(swap, flow)
 
 
 def _is_committed_with_source(swap, flow):

@@ -1,9 +1,11 @@
 """An untyped queue keeps its dead letters until they have arrived, and its clients notice nothing else of that."""
 
 import time
+from contextlib import contextmanager
 from itertools import islice
 
 import pytest
+from pika.exceptions import ChannelClosedByBroker
 
 from rmqcluster.broker.http import api_path
 from tests.support.clusters.cluster import await_ready, drain
@@ -16,6 +18,8 @@ MANY = 300  # more than a queue sends at a time
 QUEUE = f'element(2, rabbit_amqqueue:lookup(rabbit_misc:r(<<"{VHOST}">>, queue, <<"%s">>)))'
 HELD = f"element(2, ra:local_query(amqqueue:get_pid({QUEUE}), {{rabbit_fifo, query_stat_dlx, []}}))"
 REPLICAS = f"[{{element(1, amqqueue:get_pid({QUEUE})), Node}} || Node <- [node() | nodes()]]"
+WORKERS = """length([sys:%s(Worker) || Node <- [node() | nodes()],
+    {_, Worker, _, _} <- supervisor:which_children({rabbit_fifo_dlx_sup, Node})])."""
 # Acts as if the queue `delay` had decided to expire just before it is used again, once it has a message.
 LATE_DELETION = f"""
     Ask = fun(Query) -> catch element(2, element(2, ra:local_query(amqqueue:get_pid({QUEUE % "delay"}), Query))) end,
@@ -36,11 +40,19 @@ def keeps_dead_letters(site):
     return {name for name, row in rows.items() if row["arguments"].get("x-dead-letter-strategy") == "at-least-once"}
 
 
-def await_none_held(site, queue):
-    def held():
-        return int(site.cluster.ctl(1, "eval", f"{{_, {{Count, _}}}} = {HELD % queue}, Count."))
+def held(site, queue):
+    return int(site.cluster.ctl(1, "eval", f"{{_, {{Count, _}}}} = {HELD % queue}, Count."))
 
-    wait_until(lambda: held() == 0, PATIENCE_SECONDS, f"{queue} holds no dead letter")
+
+def await_none_held(site, queue):
+    wait_until(lambda: held(site, queue) == 0, PATIENCE_SECONDS, f"{queue} holds no dead letter")
+
+
+@contextmanager
+def away(site, queue):
+    site.cluster.ctl(1, "eval", f"[ra:stop_server(quorum_queues, Server) || Server <- {REPLICAS % queue}].")
+    yield
+    site.cluster.ctl(1, "eval", f"[ra:restart_server(quorum_queues, Server) || Server <- {REPLICAS % queue}].")
 
 
 def publish(channel, exchange, key, count):
@@ -154,15 +166,50 @@ def test_dead_letters_outlast_the_deletion_or_purge_that_follows_them(adapting_s
 def test_dead_letters_wait_for_a_queue_that_is_away_and_keep_theirs_from_expiring(adapting_site):
     site, channel = adapting_site, adapting_site.channel()
     channel.queue_declare("dead", durable=True)
-    site.cluster.ctl(1, "eval", f"[ra:stop_server(quorum_queues, Server) || Server <- {REPLICAS % 'dead'}].")
-    channel.queue_declare("delay", durable=True, arguments=TO_DEAD | AT_ONCE | {"x-expires": 1000})
-    bodies = publish(channel, "", "delay", 3)
-
-    time.sleep(6.5)  # A queue looks every 5 s whether its time is up.
-    site.cluster.ctl(1, "eval", f"[ra:restart_server(quorum_queues, Server) || Server <- {REPLICAS % 'dead'}].")
+    with away(site, "dead"):
+        channel.queue_declare("delay", durable=True, arguments=TO_DEAD | AT_ONCE | {"x-expires": 1000})
+        bodies = publish(channel, "", "delay", 3)
+        time.sleep(6.5)  # A queue looks every 5 s whether its time is up.
     await_ready(channel, "dead", 3)
     assert sorted(drain(channel, "dead")) == bodies
     wait_until(lambda: "delay" not in site.types(), PATIENCE_SECONDS, "the queue has expired")
+
+
+@pytest.mark.parametrize(
+    ("policy", "is_kept"),
+    [({"dead-letter-strategy": "at-least-once", "overflow": "reject-publish"}, True), ({"max-length": 100}, False)],
+    ids=["the same strategy", "a limit"],
+)
+def test_waiting_dead_letters_outlast_a_policy(adapting_site, policy, is_kept):
+    site, channel = adapting_site, adapting_site.channel()
+    channel.queue_declare("dead", durable=True)
+    channel.queue_declare("source", durable=True, arguments=TO_DEAD | AT_ONCE)
+    with away(site, "dead"):
+        bodies = publish(channel, "", "source", 3)
+        wait_until(lambda: held(site, "source") == 3, PATIENCE_SECONDS, "they have expired")
+        site.set_policy("late", "^source", policy)
+
+    await_ready(channel, "dead", 3)
+    assert sorted(drain(channel, "dead")) == bodies
+    wait_until(lambda: bool(keeps_dead_letters(site)) == is_kept, PATIENCE_SECONDS, "the arguments suit the policy")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["queue_delete", "queue_purge"])
+def test_a_deletion_or_purge_is_refused_while_dead_letters_do_not_get_away(adapting_site, method):
+    site, channel = adapting_site, adapting_site.channel()
+    channel.queue_declare("dead", durable=True)
+    channel.queue_declare("source", durable=True, arguments=TO_DEAD | AT_ONCE)
+    # The cluster would start a stopped queue again before the client's wait has ended.
+    wait_until(lambda: int(site.cluster.ctl(1, "eval", WORKERS % "suspend")), PATIENCE_SECONDS, "its worker runs")
+    bodies = publish(channel, "", "source", 3)
+    wait_until(lambda: held(site, "source") == 3, PATIENCE_SECONDS, "they have expired")
+    with pytest.raises(ChannelClosedByBroker, match=r"406.*still holds dead letters"):
+        getattr(site.channel(1), method)("source")
+
+    site.cluster.ctl(1, "eval", WORKERS % "resume")
+    await_ready(channel, "dead", 3)
+    assert sorted(drain(channel, "dead")) == bodies
 
 
 def test_a_queue_that_is_declared_as_it_expires_is_created_anew(adapting_site):

@@ -20,11 +20,12 @@ SPECIAL = {
     "lazy": {"x-queue-mode": "lazy"},
     "versioned": {"x-queue-version": 2},
     "overflowing": {"x-max-length": 5, "x-overflow": "reject-publish-dlx"},
+    "refusing": {"x-max-length": 5, "x-overflow": "reject-publish"},
 }
 ORDINARY = {
     "plain": {},
-    "limited": {"x-max-length": 5, "x-overflow": "reject-publish", "x-message-ttl": 60_000, "x-unknown": "yes"},
-    "refusing bytes": {"x-max-length-bytes": 1000, "x-overflow": "reject-publish"},
+    "limited": {"x-max-length": 5, "x-message-ttl": 60_000, "x-unknown": "yes"},
+    "refusing bytes": {"x-max-length-bytes": 100_000_000, "x-overflow": "reject-publish"},
     "dead letters": {"x-dead-letter-exchange": "dead"},
     "meant as quorum": {"x-expires": 600_000, "x-delivery-limit": 3},
     "named quorum": {"x-expires": 600_000, "x-queue-type": "quorum"},

@@ -13,7 +13,8 @@ from tests.support.clusters.quorum_site import VHOST
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
 QUORUM = {"x-queue-type": "quorum"}
-LIMITED = {"x-max-length": 10, "x-overflow": "reject-publish"}
+REFUSING = {"x-overflow": "reject-publish"}
+LIMITED = {"x-max-length": 10} | REFUSING
 DEAD_LETTERS = {"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}
 # Keeps all members from starting replicas, until half a second after the queue `new` has its record.
 SLOW_CREATION = f"""
@@ -56,7 +57,7 @@ def test_clients_that_declare_a_new_queue_at_once_lose_no_message(site):
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_commit_fails_if_a_full_queue_has_refused_one_of_its_messages(site, size):
     channel, observer = site.channel(1, confirms=False), site.channel()
-    channel.queue_declare("limited", durable=True, arguments=LIMITED)
+    channel.queue_declare("limited", durable=True, arguments=LIMITED | QUORUM)
     channel.tx_select()
     committed = []
 
@@ -134,22 +135,53 @@ def test_a_new_queue_is_classic_if_only_then_its_policy_takes_effect(site):
 
 
 @pytest.mark.ci
-def test_a_new_queue_is_classic_if_a_small_limit_in_bytes_would_drop_its_messages_sooner(adapting_site):
-    small = {"max-length-bytes": 1000}
-    adapting_site.set_policy("small", "^small", small)
-    adapting_site.set_policy("large", "^large", {"max-length-bytes": 100_000_000})
-    adapting_site.set_policy("refusing", "^refusing", small | {"overflow": "reject-publish"})
-    adapting_site.set_policy("chosen", "^chosen", small, "quorum_queues")
-    expected = {"small": "classic", "large": "quorum", "refusing": "quorum", "chosen": "quorum"}
-    for name in expected:
-        adapting_site.channel().queue_declare(name, durable=True)
+def test_a_new_queue_is_classic_if_at_its_small_limit_a_quorum_queue_would_keep_fewer_messages(adapting_site):
+    site, small, refusing = adapting_site, {"max-length-bytes": 1000}, {"overflow": "reject-publish"}
+    site.set_policy("small", "^small", small)
+    site.set_policy("large", "^large", {"max-length-bytes": 100_000_000})
+    site.set_policy("refusing", "^refusing", small | refusing)
+    site.set_policy("safeguard", "^safeguard", {"max-length": 100_000} | refusing, kind="operator-policies")
+    site.set_policy("chosen", "^chosen", small, "quorum_queues")
+    ring, priorities = {"x-max-length": 99_999}, {"x-max-priority": 5}
+    classic = {"small": {}, "refusing": {}, "limited": ring | REFUSING, "ranked": ring | priorities}
+    quorum = {"large": priorities, "safeguard": {}, "chosen": {}, "ring": ring, "unlimited": REFUSING}
+    channel = site.channel()
+    for name, arguments in (classic | quorum).items():
+        channel.queue_declare(name, durable=True, arguments=arguments)
 
-    assert adapting_site.types() == expected
+    assert site.types() == dict.fromkeys(classic, "classic") | dict.fromkeys(quorum, "quorum")
+
+
+def is_accepted(channel, queue):
+    try:
+        channel.basic_publish("", queue, b"")
+    except NackError:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("change", [{"overflow": "drop-head"}, {"max-length": 12}], ids=str)
+def test_a_publisher_that_was_refused_is_let_in_by_the_next_policy(adapting_site, change):
+    channel, refusing = adapting_site.channel(1), {"max-length": 10, "overflow": "reject-publish"}
+    channel.queue_declare("full", durable=True)
+    adapting_site.set_policy("limit", "^full", refusing)
+    wait_until(lambda: not is_accepted(channel, "full"), PATIENCE_SECONDS, "the queue is full")
+    for _ in range(channel.queue_declare("full", passive=True).method.message_count - 11):
+        channel.basic_get("full", auto_ack=True)
+
+    adapting_site.set_policy("limit", "^full", refusing | change)
+    wait_until(lambda: is_accepted(channel, "full"), PATIENCE_SECONDS, "the same channel may publish again")
+
+
+def test_a_later_policy_does_not_override_the_overflow_that_a_client_has_chosen(site):
+    site.channel().queue_declare("ring", durable=True, arguments={"x-overflow": "drop-head"})
+    site.set_policy("limit", "^ring", {"max-length": 2, "overflow": "reject-publish"})
+    site.await_settings({"ring": {"max-length": 2}})
 
 
 def test_a_later_policy_that_quorum_queues_ignore_reaches_those_that_named_no_type(site):
     channel = site.channel(1)
-    for name, arguments in {"dead": {}, "jobs.a(b": {}, "jobs.named": QUORUM, "full": {}, "kept": LIMITED}.items():
+    for name, arguments in {"dead": {}, "jobs.a(b": {}, "jobs.named": QUORUM, "full": {}, "kept": REFUSING}.items():
         channel.queue_declare(name, durable=True, arguments=arguments)
     site.set_policy("lazy", "^jobs", DEAD_LETTERS | {"queue-mode": "lazy"})
     site.set_policy("full", "^full", {"max-length": 2, "overflow": "reject-publish-dlx"})

@@ -98,6 +98,9 @@ def _wanted(queues_by_name: Mapping[str, Mapping[str, Row]], selection: Selectio
     [(vhost, queue)] = rows_by_vhost.items()
     if not (selection.set_arguments or selection.unset_arguments):
         return WantedQueue(vhost, name)
+    if "x-max-priority" in selection.unset_arguments:
+        advice = "declare a queue without it, and fill that with `rmqcluster messages move`"
+        raise WrongArgument(printable(f"a conversion keeps the x-max-priority of the queue {name}: {advice}"))
     present_arguments = queue.get("arguments", selection.unset_arguments)
     # An argument that RabbitMQ knows is no typo: an earlier run of the same command may have removed it.
     if typos := [

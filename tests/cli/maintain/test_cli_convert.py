@@ -72,6 +72,7 @@ def test_it_converts_what_was_chosen_and_prints_only_json(brokers, capsys, words
         ("orders --set ttl", 64, "is not like"),
         ("orders --unset ttl", 64, "is not like"),
         ("orders --unset x-max-lenght", 64, "has no argument x-max-lenght"),
+        ("orders --unset x-max-priority", 64, "keeps the x-max-priority"),
         ("both", 64, "choose one with --vhost"),
         ("nothing", 64, "no queue nothing in any vhost"),
         ("odrers", 64, "no queue odrers in any vhost. Did you mean orders?"),

@@ -24,7 +24,11 @@ policies(Queue) -> {amqqueue:get_policy(Queue), amqqueue:get_operator_policy(Que
 prepare(Stored, Next) ->
     lists:member(rabbit_policy:get(<<"expires">>, Next), [undefined, rabbit_policy:get(<<"expires">>, Stored)])
         orelse rmqcluster_expiry:postpone_now(Stored),
+    overflow_settings(Stored) =:= overflow_settings(Next) orelse rmqcluster_overflow:readmit_publishers(Stored),
     rmqcluster_dead_letters:withdraw_for(Next).
+
+overflow_settings(Queue) ->
+    [rabbit_policy:get(Key, Queue) || Key <- [<<"overflow">>, <<"max-length">>, <<"max-length-bytes">>]].
 
 %% The queue has a new leader. Without one, it could neither be used nor dead-letter its messages.
 startup(Queue) -> rmqcluster_expiry:postpone(Queue).

@@ -7,7 +7,8 @@ answer_ms() -> 1000.
 replica_bytes() -> 128 * 1024.  % the memory of an idle replica, as in operate/conversion/planner.py
 broker_bytes() -> 128 * 1024 * 1024.  % the memory of a broker without queues
 replicas_min() -> 100.  % so many always fit
-large_limit_bytes() -> 100000000.
+large_limit(<<"max-length">>) -> 100000;
+large_limit(<<"max-length-bytes">>) -> 100000000.
 atom_bytes() -> 128.
 broker_atoms() -> 100000.
 
@@ -33,7 +34,7 @@ of_either_type(_, Declared, #{chooses_types := false}) ->
 of_either_type({resource, VHost, _, _} = Resource, Declared, #{adapts := Adapts} = Abilities) ->
     Queue = rmqcluster_untyped:record(Resource, Declared, rabbit_quorum_queue),
     NeedsClassic = lists:any(fun({Key, _, _}) -> works_differently(Key, Queue, Adapts) end, Declared)
-        orelse has_namesake(Resource) orelse drops_sooner(Resource, Declared)
+        orelse has_namesake(Resource) orelse differs_when_full(Resource, Declared)
         orelse rmqcluster_untyped:needs_classic(Queue, rabbit_policy:list(VHost), rabbit_policy:list_op(VHost)),
     WithPolicies = rabbit_policy:set(Queue),
     Kind = case rmqcluster_expiry:expires(WithPolicies) of true -> expiring; false -> lasting end,
@@ -67,13 +68,21 @@ works_differently(_, _, _) ->
 
 overflow(Queue) -> rmqcluster_queue_records:setting(<<"overflow">>, Queue).
 
-%% Tells whether a quorum queue would drop messages that a classic one keeps: from 4.3 on, it counts their properties
-%% too. A policy's large limit is a safeguard, often for all queues, and so much data is worse off with one copy.
-drops_sooner(Resource, Declared) ->
+%% Tells whether a full quorum queue would drop or refuse messages that a classic one keeps. It refuses until it is a
+%% fifth below its limit, drops a requeued message whatever its priority, and from 4.3 on counts properties too.
+%% A large limit is a safeguard, often for all queues, and so much data is worse off with one copy.
+differs_when_full(Resource, Declared) ->
     Classic = rabbit_policy:set(rmqcluster_untyped:record(Resource, Declared, rabbit_classic_queue)),
-    IsLimited = lists:keymember(<<"x-max-length-bytes">>, 1, Declared)
-        orelse rabbit_policy:get(<<"max-length-bytes">>, Classic) < large_limit_bytes(),  % `undefined` is more.
-    IsLimited andalso rmqcluster_priorities:is_supported() andalso overflow(Classic) =/= <<"reject-publish">>.
+    IsSmall = fun(Key) ->  % `undefined` is more than any number.
+        rabbit_queue_type_util:args_policy_lookup(Key, fun erlang:min/2, Classic) < large_limit(Key)
+    end,
+    HasSmallLimit = lists:any(IsSmall, [<<"max-length">>, <<"max-length-bytes">>]),
+    LimitsBytes = IsSmall(<<"max-length-bytes">>) orelse lists:keymember(<<"x-max-length-bytes">>, 1, Declared),
+    case overflow(Classic) of
+        <<"reject-publish">> -> HasSmallLimit;
+        _ -> (HasSmallLimit andalso lists:keymember(<<"x-max-priority">>, 1, Declared))
+            orelse (LimitsBytes andalso rmqcluster_priorities:is_supported())
+    end.
 
 %% Tells whether a quorum queue of another vhost has the name that this one would have in Raft: `VHOST_NAME`.
 has_namesake({resource, VHost, _, Name}) ->

@@ -5,7 +5,7 @@
 -module(rmqcluster_own_messages).
 -export([published/0, await/1, settled_leader/2]).
 
-answer_ms() -> 1000.
+answer_ms() -> 15000.  % longer than an election
 
 published() -> put(rmqcluster_own_messages, []).
 

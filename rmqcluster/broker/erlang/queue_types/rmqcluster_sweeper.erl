@@ -71,9 +71,11 @@ swept(#state{queue_ref = Resource, pendings = Pendings, settled_ids = Settled} =
     end.
 
 look_after(Queue, Pendings) ->
-    %% When the worker is stopped, it is to send what it has been given first. A restore may have created its queue
-    %% under other policies.
-    process_flag(trap_exit, true) orelse spawn(fun() -> rmqcluster_dead_letters:withdraw_for(Queue) end),
+    %% When the worker is stopped, it is to send what it has been given first.
+    IsFirstVisit = not process_flag(trap_exit, true),
+    %% A restore may have created its queue under other policies, or one may have come while it held dead letters.
+    (IsFirstVisit orelse map_size(Pendings) =:= 0)
+        andalso spawn(fun() -> catch rmqcluster_dead_letters:withdraw_for(Queue) end),
     %% The queue's dead letters would be deleted with it.
     map_size(Pendings) > 0 andalso rmqcluster_expiry:expires(Queue) andalso rmqcluster_expiry:postpone(Queue).
 

@@ -11,7 +11,8 @@ strategy() -> {<<"x-dead-letter-strategy">>, longstr, <<"at-least-once">>}.
 overflow() -> {<<"x-overflow">>, longstr, <<"reject-publish">>}.
 
 answer_ms() -> 1000.
-patience_ms() -> 1000.
+patience_ms() -> 15000.  % longer than an election
+short_patience_ms() -> 1000.
 poll_ms() -> 5.
 
 %% Tells whether this member can keep the arguments from its clients. From RabbitMQ 4.4 on, the declarations of STOMP
@@ -21,38 +22,58 @@ may_add() -> rmqcluster_priorities:is_supported() andalso whereis(rabbit_stomp_s
 %% Returns the arguments to add for a queue that is about to be created.
 additions(Queue) ->
     HasOverflow = lists:keymember(<<"x-overflow">>, 1, amqqueue:get_arguments(Queue)),
-    [Field || suits(Queue), Field <- [strategy() | [overflow() || not HasOverflow]]].
+    [Field || chosen_strategy(Queue) =:= undefined, suits(Queue),
+              Field <- [strategy() | [overflow() || not HasOverflow]]].
+
+%% Tells whether this queue keeps its dead letters only because of the added arguments.
+are_ours(Queue) ->
+    rmqcluster_untyped:added(Queue) =/= [] andalso not is_at_least_once(rmqcluster_untyped:without_additions(Queue)).
 
 %% Tells whether the arguments change nothing else for a queue that lacks them.
 suits(Queue) ->
     Overflows = [setting(<<"overflow">>, Queue), rabbit_policy:get(<<"overflow">>, Queue)],
     setting(<<"dead-letter-exchange">>, Queue) =/= undefined
-        andalso setting(<<"dead-letter-strategy">>, Queue) =:= undefined
+        andalso chosen_strategy(Queue) =/= <<"at-most-once">>
         andalso lists:usort(Overflows) -- [undefined, <<"reject-publish">>] =:= []
         andalso not rmqcluster_queue_records:has_length_limit(Queue).
+
+is_at_least_once(Queue) ->
+    setting(<<"dead-letter-exchange">>, Queue) =/= undefined andalso chosen_strategy(Queue) =:= <<"at-least-once">>
+        andalso rmqcluster_overflow:refuses(Queue).
+
+chosen_strategy(Queue) -> setting(<<"dead-letter-strategy">>, Queue).
 
 setting(Key, Queue) -> rmqcluster_queue_records:setting(Key, Queue).
 
 %% Takes the arguments away from the queue if they do not suit this record of it, which may have a policy that is about
-%% to take effect. The queue then forgets the dead letters that it has not sent yet.
+%% to take effect. The queue would forget the dead letters that it holds. So it keeps the arguments until the sweeper
+%% finds none, unless that policy ends the strategy in spite of them.
 withdraw_for(Queue) ->
-    rmqcluster_untyped:added(Queue) =/= [] andalso not suits(rmqcluster_untyped:without_additions(Queue)) andalso begin
-        Resource = amqqueue:get_name(Queue),
-        [await_sent(amqqueue:get_pid(Stored)) || {ok, Stored} <- [rabbit_amqqueue:lookup(Resource)]],
-        Changed = rabbit_amqqueue:update(Resource, fun rmqcluster_untyped:without_additions/1),
-        Changed =/= not_found andalso rabbit_quorum_queue:policy_changed(Changed)
+    are_ours(Queue) andalso not suits(rmqcluster_untyped:without_additions(Queue)) andalso begin
+        {ok, Stored} = rabbit_amqqueue:lookup(amqqueue:get_name(Queue)),
+        CanWait = is_at_least_once(Queue),
+        Patience = case CanWait of true -> short_patience_ms(); false -> patience_ms() end,
+        (await_sent(amqqueue:get_pid(Stored), Patience) =:= sent orelse not CanWait) andalso withdraw(Stored)
     end.
 
-%% Waits until this replica holds no dead letter, or their number has stopped falling.
-await_sent(Server) -> await_sent(Server, infinity, 0).
+withdraw(Queue) ->
+    rmqcluster_overflow:readmit_publishers(Queue),
+    Changed = rabbit_amqqueue:update(amqqueue:get_name(Queue), fun rmqcluster_untyped:without_additions/1),
+    Changed =/= not_found andalso rabbit_quorum_queue:policy_changed(Changed).
 
-await_sent(Server, Fewest, Until) ->
+%% Returns `sent` once this replica holds no dead letter, `held` once their number has stopped falling, or `unknown`.
+await_sent(Server) -> await_sent(Server, patience_ms()).
+
+await_sent(Server, PatienceMs) -> await_sent(Server, PatienceMs, infinity, 0).
+
+await_sent(Server, PatienceMs, Fewest, Until) ->
     Now = erlang:monotonic_time(millisecond),
     case ra:local_query(Server, {rabbit_fifo, query_stat_dlx, []}, answer_ms()) of
-        {ok, {_, {0, _}}, _} -> ok;
+        {ok, {_, {0, _}}, _} -> sent;
         {ok, {_, {Count, _}}, _} when Count < Fewest ->
             timer:sleep(poll_ms()),
-            await_sent(Server, Count, Now + patience_ms());
-        {ok, _, _} when Now < Until -> timer:sleep(poll_ms()), await_sent(Server, Fewest, Until);
-        _ -> ok
+            await_sent(Server, PatienceMs, Count, Now + PatienceMs);
+        {ok, _, _} when Now < Until -> timer:sleep(poll_ms()), await_sent(Server, PatienceMs, Fewest, Until);
+        {ok, _, _} -> held;
+        _ -> unknown
     end.

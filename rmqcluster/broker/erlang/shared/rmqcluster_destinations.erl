@@ -36,21 +36,30 @@ with_alternate(_, Destinations) ->
     Destinations.
 
 %% Returns the other queues to which the message may be dead-lettered from these, in any number of steps.
-of_dead_letters(Queues, Message) -> followed([{Queue, Message} || Queue <- Queues], names(Queues)).
+of_dead_letters(Queues, Message) -> followed([{Queue, Message} || Queue <- Queues], seen(Queues, #{})).
 
+%% Seen has the queues that were found, and the routes that were followed: the queues of a fanout often share one.
 followed([], _) ->
     [];
 followed([{Queue, Message} | Rest], Seen) ->
+    case dead_letter(Queue, Message) of
+        {Route, Dead} when not is_map_key(Route, Seen) ->
+            Targets = of_exchange(amqqueue:get_vhost(Queue), element(1, Route), Dead),
+            New = [Target || Target <- Targets, not is_map_key(amqqueue:get_name(Target), Seen)],
+            New ++ followed([{Target, Dead} || Target <- New] ++ Rest, seen(New, Seen#{Route => true}));
+        _ -> followed(Rest, Seen)
+    end.
+
+%% Returns {{Exchange, RoutingKeys}, Message} with which the queue would dead-letter the message, or `none`.
+dead_letter(Queue, Message) ->
     case rmqcluster_queue_records:setting(<<"dead-letter-exchange">>, Queue) of
-        undefined -> followed(Rest, Seen);
+        undefined -> none;
         Exchange ->
             Dead = case rmqcluster_queue_records:setting(<<"dead-letter-routing-key">>, Queue) of
                 undefined -> Message;
                 Key -> mc:set_annotation(rk, [Key], Message)
             end,
-            Targets = of_exchange(amqqueue:get_vhost(Queue), Exchange, Dead),
-            New = [Target || Target <- Targets, not lists:member(amqqueue:get_name(Target), Seen)],
-            New ++ followed([{Target, Dead} || Target <- New] ++ Rest, names(New) ++ Seen)
+            {{Exchange, mc:routing_keys(Dead)}, Dead}
     end.
 
-names(Queues) -> lists:map(fun amqqueue:get_name/1, Queues).
+seen(Queues, Seen) -> maps:merge(Seen, maps:from_keys(lists:map(fun amqqueue:get_name/1, Queues), true)).

@@ -69,7 +69,7 @@ may_differ(Policy) ->
     Definition = definition(Policy),
     proplists:get_value('apply-to', Policy) =:= <<"classic_queues">>
         orelse maps:with(unsupported(rabbit_quorum_queue), Definition) =/= #{}
-        orelse maps:get(<<"overflow">>, Definition, <<"reject-publish">>) =/= <<"reject-publish">>.
+        orelse is_map_key(<<"overflow">>, Definition).
 
 %% Tells whether a new queue would get other settings as a quorum queue than as a classic one.
 needs_classic(Queue, Policies, OperatorPolicies) ->
@@ -115,13 +115,13 @@ is_for_quorum_only(Queue, Policy) -> Policy =/= none andalso winner(Queue, rabbi
 
 is_ours(Policy) -> is_named(<<"rmqcluster">>, Policy).
 
-%% Keeps a full queue from dropping its oldest messages where a classic one would refuse the newest. With
+%% Has a full queue drop its oldest messages or refuse the newest, whichever a classic one would. With
 %% `reject-publish-dlx` and a dead-letter exchange it may dead-letter the oldest: what it refused would go nowhere.
-with_overflow(Queue, #{<<"overflow">> := Overflow} = Effect) when Overflow =/= <<"reject-publish">> ->
+with_overflow(Queue, #{<<"overflow">> := Overflow} = Effect) ->
     DeadLetters = is_map_key(<<"dead-letter-exchange">>, Effect)
         orelse argument(<<"dead-letter-exchange">>, Queue) =/= undefined,
     case {argument(<<"overflow">>, Queue), Overflow, DeadLetters} of
-        {<<"reject-publish">>, _, _} -> maps:remove(<<"overflow">>, Effect);
+        {Argument, _, _} when Argument =/= undefined, Argument =/= Overflow -> maps:remove(<<"overflow">>, Effect);
         {undefined, <<"reject-publish-dlx">>, false} -> Effect#{<<"overflow">> := <<"reject-publish">>};
         _ -> Effect
     end;
