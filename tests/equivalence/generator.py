@@ -5,6 +5,7 @@ Each program uses only a few of the `PARTS`, so that these meet each other often
 
 import random
 
+from rmqcluster.broker.definitions.own_arguments import PRIORITY_MAX
 from tests.equivalence.steps import (
     DELAY_EXPIRES_MS,
     DELAY_QUEUE,
@@ -240,7 +241,7 @@ class Author:
             settings = self._settings(queue) if self._chance(0.2) else {}
         arguments = {f"x-{key}": value for key, value in settings.items()}
         if self._has("priority_queues", 0.8):
-            arguments["x-max-priority"] = self._pick([0, 1, 3, 5, 10, 10, 40, 255])
+            arguments["x-max-priority"] = self._pick([0, 1, 3, 5, 10, 10, PRIORITY_MAX, PRIORITY_MAX + 1])
         if self._has("single_consumer", 0.8):
             arguments["x-single-active-consumer"] = self._chance(0.9)
         flags = {}

@@ -52,7 +52,9 @@ def less_urgent_messages(flow):
 
 
 def _highest(flow):
-    return flow.scene.queues[flow.name].alone.get("max-priority", 0)
+    """A classic queue counts a maximum of 0 as 1."""
+    settings = flow.scene.queues[flow.name].alone
+    return max(1, settings["max-priority"]) if "max-priority" in settings else 0
 
 
 def _maxima(scene, step):
