@@ -39,6 +39,7 @@ def arguments():
     parser.add_argument("--shrink", type=int, default=1, help="how many programs to shrink for each kind of difference")
     parser.add_argument("--lanes", type=int, default=LANES, help="how many programs run at once")
     parser.add_argument("--minutes", type=float, default=float("inf"), help="begin no further seed after this time")
+    parser.add_argument("--verbose", action="store_true", help="print each program that differs as soon as it does")
     return parser.parse_args()
 
 
@@ -53,7 +54,7 @@ async def main(asked, alone, ours):
 
         async def examine(name, program):
             for failure in await judge.examine(name, program):
-                print(failure.heading, flush=True)
+                print(f"{failure}\n" if asked.verbose else failure.heading, flush=True)
             if name in judge.report.undecided:
                 print(f"{name}: undecided, {judge.report.undecided[name]}", flush=True)
             if next(finished) % PROGRESS_PROGRAMS == 0:

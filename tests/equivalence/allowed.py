@@ -175,6 +175,7 @@ ALLOWED = [
         "Dead letters may take other places among the messages that reach their next queue at the same time.",
         orders.MIXED_DEAD_LETTERS,
         orders.OTHER_COPY,
+        orders.AFTER_CLOSING,
     ),
     row_of(
         "requeue_priority",
@@ -199,8 +200,9 @@ ALLOWED = [
     row_of(
         "old_delivery",
         "After a queue is deleted and declared again, settling an old delivery may have no effect, where a classic "
-        "queue would settle one of its new messages instead.",
+        "queue would settle one of its new messages instead, or crash.",
         causes.OLD_DELIVERY,
+        causes.CRASH_ALONE,
     ),
     row_of(
         "recreated_queue",

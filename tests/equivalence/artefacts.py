@@ -31,6 +31,8 @@ def races_with_ttl(scene, seconds):
     if not isinstance(step, Publish) or step.count == 1 or seconds < SHORT_TTL_MS / 1000:
         return False
     targets = scene.targets(step)
+    has_own_ttl = step.properties.get("expiration") == str(SHORT_TTL_MS)
     return targets.isdisjoint(scene.queues) and any(
-        _may_refuse(queue, scene) and SHORT_TTL_MS in scene.values_of(queue, "message-ttl") for queue in targets
+        _may_refuse(queue, scene) and (has_own_ttl or SHORT_TTL_MS in scene.values_of(queue, "message-ttl"))
+        for queue in targets
     )

@@ -25,9 +25,7 @@ SETTINGS_ALONE = ("deprecated_features.permit.transient_nonexcl_queues = true",)
 SETTINGS_ALONE += ("management_agent.disable_metrics_collector = true", "log.connection.level = error")
 SETTINGS_OF_NEW_CLUSTER = {"RMQCLUSTER_QUORUM_VHOSTS": "all"}  # `init` and `demo` choose it, but `Cluster` does not
 # With so little work for each method, a broker spends much of its time on waking its other threads.
-# Large pages, larger heaps and simpler allocators spare it misses of the caches.
-THRIFTY_FLAGS = "+S 1:1 +SDcpu 1:1 +SDio 1 +IOs false +hms 2500 +MMlp on +MMscs 1024 +MMsco false +MBas bf +MHas bf"
-THRIFTY_VM = {"ERL_FLAGS": THRIFTY_FLAGS, "RABBITMQ_SCHEDULER_BIND_TYPE": "u"}
+THRIFTY_VM = {"ERL_FLAGS": "+S 1:1 +SDcpu 1:1 +SDio 2", "RABBITMQ_SCHEDULER_BIND_TYPE": "u"}
 MEMORY, MEMORY_BYTES = Path("/dev/shm"), 4 * 2**30
 
 

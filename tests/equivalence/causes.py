@@ -24,10 +24,10 @@ from tests.equivalence.flows import (
     properties_of,
     transaction_of,
 )
-from tests.equivalence.observations import Aspect
+from tests.equivalence.observations import ABSENT, Aspect
 from tests.equivalence.orders import has_shared_priority
 from tests.equivalence.scene import LIMITS
-from tests.equivalence.side import COMMON_KEYS
+from tests.equivalence.side import COMMON_KEYS, NOT_FOUND
 from tests.equivalence.steps import (
     SHORT_TTL_MS,
     Policy,
@@ -127,8 +127,18 @@ def overrides_overflow(flow):
 
 def ignores_old_delivery(flow):
     """A classic queue knows a delivery by its position in the queue, which a message of its successor has too."""
-    settled = flow.scene.alone.settled_orphans[flow.name]
-    return 0 < abs(flow.surplus) <= settled
+    settled, (alone, ours) = flow.scene.alone.settled_orphans[flow.name], map(len, flow.deliveries)
+    return 0 < max(abs(flow.surplus), abs(ours - alone)) <= settled
+
+
+def crashes_at_old_delivery(flow):
+    """A classic queue fails if none of its messages has that position, and is then unavailable for a moment."""
+    is_away = flow.scene.alone.values.get((Aspect.READY, flow.name)) == f"error {NOT_FOUND}"
+    return is_away and flow.scene.alone.settled_orphans[flow.name] > 0 and isinstance(flow.scene.step, Settle)
+
+
+def is_effect_of_crash(difference, flow):
+    return difference.subject == flow.name or (difference.aspect == Aspect.CANCELLED and difference.ours == ABSENT)
 
 
 def keeps_messages_at_late_limit(flow):
@@ -231,6 +241,7 @@ SUCCESSOR = Cause(commits_to_successor, lambda *both: is_content(*both) or is_ou
 HIGHEST_PREFETCH = Cause(holds_highest_prefetch, is_waiting_or_refused, newest_if_missing)
 LATE_OVERFLOW = Cause(overrides_overflow, is_content_or_outcome, newest_messages)
 OLD_DELIVERY = Cause(ignores_old_delivery, is_content)
+CRASH_ALONE = Cause(crashes_at_old_delivery, is_effect_of_crash)
 LATE_LIMIT = Cause(keeps_messages_at_late_limit, is_content)
 OVERSHOOT = Cause(overshoots, is_content_or_outcome, accepted_and_dropped)
 PAUSE = Cause(pauses, is_content_or_outcome, newest_messages)

@@ -118,13 +118,15 @@ class Ledger:
     orphans: Counter = field(default_factory=Counter)  # by queue: the deliveries that were held when it was deleted
     taken_from_successor: Counter = field(default_factory=Counter)  # by message and queue, after such a deletion
 
-    def take(self, message, queue):
+    def take(self, message, queue, source=None):
+        """A dead letter has come from the queue `source`."""
         self.taken[message] += 1
-        if self.orphans[queue]:
-            self.taken_from_successor[message, queue] += 1
+        for one in {queue, source}:
+            if self.orphans[one]:
+                self.taken_from_successor[message, one] += 1
 
     def duplicates(self):
-        """A classic queue that is asked to requeue an orphan may requeue a message that its client still holds."""
+        """A classic queue that is asked to requeue or reject an orphan may do so with a message that its client still holds."""
         found = Counter()
         for (message, _), count in self.taken_from_successor.items():
             found[message] += max(0, count - self.published[message])

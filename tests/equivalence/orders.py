@@ -3,12 +3,13 @@
 import re
 from dataclasses import replace
 from math import inf
-from operator import gt, lt, ne
+from operator import eq, gt, lt, ne
 
 from tests.equivalence.flows import (
     Cause,
     all_at_a_limit,
     all_if_dropping,
+    is_commit,
     properties_of,
     step_name,
     transaction_of,
@@ -18,6 +19,7 @@ from tests.equivalence.steps import (
     Crowd,
     Declare,
 )
+from tests.equivalence.symptoms import codes_in
 
 DEFAULT_PRIORITY, HIGHEST_RANK = 4, 31
 TRAITS_OF_DEATH = re.compile(r"exchange|routing_key|header x-death|header x-(first|last)-death-.*")
@@ -95,7 +97,8 @@ def shares_priorities(flow):
     passed, first = (_rank(one, flow) for one in swap)
     is_levelled = passed == first and gt(*_priorities(swap, highest=_highest(flow)))
     is_higher = any(lt(*_priorities(swap, default)) for default in (0, DEFAULT_PRIORITY))
-    return flow.drops or is_higher or passed < first or is_levelled
+    is_uncapped = first > DEFAULT_PRIORITY + _highest(flow) and eq(*_priorities(swap, highest=_highest(flow)))
+    return flow.drops or is_higher or passed < first or is_levelled or is_uncapped
 
 
 def mixes_dead_letters(flow):
@@ -134,6 +137,13 @@ def is_other_copy(difference, flow):
     return flow.name in targets and any(source in flow.scene.downstream(one) for one in targets - {flow.name})
 
 
+def come_after_closing(flow):
+    """A commit has closed its channel on both brokers, and its dead letters reach that channel only on one."""
+    alone, ours = flow.deliveries
+    is_closed = is_commit(flow.scene) and codes_in(flow.scene.alone) == codes_in(flow.scene.ours) != set()
+    return is_closed and flow.ready[0] == flow.ready[1] and all(map(_source_of, alone + ours))
+
+
 def _source_of(delivery):
     return delivery.traits.get("header x-last-death-queue")
 
@@ -145,5 +155,6 @@ def is_own_delivery(difference, flow):
 REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
 SHARED_PRIORITY = Cause(shares_priorities, is_own_delivery, all_if_dropping)
 MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
+AFTER_CLOSING = Cause(come_after_closing, is_own_delivery)
 OTHER_COPY = Cause(lambda flow: True, is_other_copy)
 REQUEUED_DROPPED = Cause(drops_requeued_first, is_own_delivery, less_urgent_messages)

@@ -53,7 +53,8 @@ class Scene:
         steps = self.steps
         if only_late:
             steps = dropwhile(lambda one: not (isinstance(one, Declare | Crowd) and one.queue == queue), steps)
-        return [one.definition for one in steps if isinstance(one, Policy) and re.fullmatch(one.pattern, queue)]
+        found = [one.definition for one in steps if isinstance(one, Policy) and re.fullmatch(one.pattern, queue)]
+        return [one for one in found if not isinstance(one.get("max-length"), str)]  # RabbitMQ has refused that.
 
     def values_of(self, queue, key):
         """Returns each value that a declaration or a policy has given to this setting of the queue."""

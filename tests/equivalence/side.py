@@ -27,6 +27,7 @@ class Held:
     consumer: Consumer
     tag: int
     message: str
+    source: str | None = None  # the queue that has dead-lettered it
 
 
 class ClientChannel(Channel):
@@ -93,7 +94,7 @@ class ClientChannel(Channel):
     def _take(self, held):
         for one in held:
             if one not in self._orphans:
-                self._side.ledger.take(one.message, one.consumer.queue)
+                self._side.ledger.take(one.message, one.consumer.queue, one.source)
 
     def _unsettled_deliveries(self):
         return [*self.held, *(held for held, _ in self.uncommitted)]
@@ -113,6 +114,11 @@ class ClientChannel(Channel):
         self._take(one for one, is_taken in self.uncommitted if is_taken)
         self.uncommitted = []
         return await self.call(spec.Tx.Commit())
+
+    async def give_up(self):
+        """Rolls back what the program has not committed. As when its channel is closed, it knows of those messages."""
+        self._side.ledger.refused.update(self._unconfirmed.values())
+        await self.call(spec.Tx.Rollback())
 
     def on_method(self, method, properties, body):
         match method:
@@ -143,13 +149,13 @@ class ClientChannel(Channel):
                 self.uncommitted, self._unconfirmed = [], {}
 
     def _on_delivery(self, consumer, method, properties, body):
-        message = name_in(body)
+        message, traits = name_in(body), self._side.in_program(traits_of(method, properties, body))
+        source = traits.get("header x-last-death-queue")
         if consumer.no_ack:
-            self._side.ledger.take(message, consumer.queue)
+            self._side.ledger.take(message, consumer.queue, source)
         else:
-            self.held.append(Held(self._side.step, consumer, method.delivery_tag, message))
+            self.held.append(Held(self._side.step, consumer, method.delivery_tag, message, source))
         held = [one.consumer.name for one in self.held].count(consumer.name)
-        traits = self._side.in_program(traits_of(method, properties, body))
         self._side.seen.add_delivery(Delivery(message, consumer, traits, held))
 
     def _on_confirm(self, method):
@@ -310,7 +316,7 @@ class Side:
         for channel in self.open_channels():
             with suppress(Closed):
                 if channel.mode == "tx":
-                    await channel.call(spec.Tx.Rollback())
+                    await channel.give_up()
                 if channel.held:
                     channel.send(spec.Basic.Ack(0, multiple=True))
                     channel.settle(channel.held, is_taken=True)

@@ -147,9 +147,9 @@ class Trial:
     async def _describe_queues(self):
         alone, ours = await self._on_both(Side.described_queues)
         self._queues = {
-            name: Queue(settings_of(alone[name]), settings_of(row))
+            name: Queue(settings_of(alone.get(name, row)), settings_of(row))
             for name, row in ours.items()
-            if row["type"] == "quorum" and name in alone
+            if row["type"] == "quorum"
         }
 
     async def _await_policies(self):
