@@ -18,13 +18,16 @@ class Allowed:
     endangered: Callable | None = None  # returns, for a scene, the names of the steps whose messages may be lost
 
 
-def row_of(name, sentence, cause, *harmless):
-    """Only the first cause may lose messages."""
+def row_of(name, sentence, *its_causes):
+    losing = [cause for cause in its_causes if cause.may_lose]
 
     def applies(difference, scene):
-        return any(one.explains(difference, scene) for one in (cause, *harmless))
+        return any(cause.explains(difference, scene) for cause in its_causes)
 
-    return Allowed(name, sentence, applies, cause.endangered if cause.may_lose else None)
+    def endangered(scene):
+        return {step for cause in losing for step in cause.endangered(scene)}
+
+    return Allowed(name, sentence, applies, endangered if losing else None)
 
 
 def row_of_error(name, sentence, applies):
@@ -53,12 +56,12 @@ ALLOWED = [
         "When a message is delivered again, the queue sets its header `x-delivery-count` or `x-acquired-count`.",
         symptoms.is_count_of_deliveries,
     ),
-    Allowed(
+    row_of_delivery(
         "requeue_order",
         "Requeued messages are delivered in the order in which they came back.",
         symptoms.is_order_of_requeued,
     ),
-    Allowed(
+    row_of_delivery(
         "consumer_choice",
         "Consumers of the same priority may take their turns in another order.",
         symptoms.is_choice_of_consumer,
@@ -66,7 +69,8 @@ ALLOWED = [
     Allowed(
         "consumer_count",
         "The number of consumers in `declare-ok` includes each `basic.get` and each cancelled consumer that still "
-        "holds a message, and leaves out those that wait to become the single active consumer.",
+        "holds a message, and leaves out those that wait to become the single active consumer. "
+        "With both that and an expiry, each declaration counts as a consumer for a moment.",
         symptoms.is_count_of_consumers,
     ),
     Allowed(
@@ -174,6 +178,7 @@ ALLOWED = [
         "dead_letter_order",
         "Dead letters may take other places among the messages that reach their next queue at the same time.",
         orders.MIXED_DEAD_LETTERS,
+        orders.CYCLE,
         orders.OTHER_COPY,
         orders.AFTER_CLOSING,
     ),
@@ -196,6 +201,7 @@ ALLOWED = [
         "commit_order",
         "A transaction's acknowledgements and rejections may take effect before its messages arrive.",
         causes.COMMIT_ORDER,
+        orders.REORDERED_COMMIT,
     ),
     row_of(
         "old_delivery",

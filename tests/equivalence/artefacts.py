@@ -1,11 +1,23 @@
 """Recognizes what looks like a loss or a difference, but comes from the way in which the judge counts and waits."""
 
 from tests.equivalence.flows import fails_only_alone, transaction_of
+from tests.equivalence.observations import compare
 from tests.equivalence.steps import SHORT_TTL_MS, Publish
 
 
 def _may_refuse(queue, scene):
     return any(overflow != "drop-head" for overflow in scene.values_of(queue, "overflow"))
+
+
+def _present_targets(step, scene):
+    """A queue that was deleted before this step has lost its bindings."""
+    bound = set()
+    for one in scene.steps[: scene.steps.index(step)]:
+        if one.title == "Queue.Bind":
+            bound.add(one.values["queue"])
+        elif one.title == "Queue.Delete" and one.values.keys() <= {"queue", "nowait"}:
+            bound.discard(one.values["queue"])
+    return bound if step.exchange else scene.targets(step)
 
 
 def bystanders(scene):
@@ -17,9 +29,20 @@ def bystanders(scene):
     return {
         f"{step.name}.{number}"
         for step in steps
-        if not any(queue in scene.queues or _may_refuse(queue, scene) for queue in scene.targets(step))
+        if not any(queue in scene.queues or _may_refuse(queue, scene) for queue in _present_targets(step, scene))
         for number in range(1, step.count + 1)
     }
+
+
+def races_in_cycle(scene):
+    """Tells whether two classic queues with limits pass dead letters back and forth, so that either may be faster."""
+    queues = {one.subject for one in compare(scene.alone, scene.ours) if one.parts_ways}
+    return bool(queues) and all(
+        scene.is_in_cycle(queue)
+        and scene.downstream(queue).isdisjoint(scene.queues)
+        and scene.values_of(queue, "max-length")
+        for queue in queues
+    )
 
 
 def races_with_ttl(scene, seconds):

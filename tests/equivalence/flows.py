@@ -3,7 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from math import inf
 
@@ -270,7 +270,11 @@ def newest_messages(flow):
 
 def messages_of_dropping_queues(queues, scene):
     flows = [Flow(name, scene) for name in scene.queues if name in queues]
-    return {step.name for flow in flows if flow.drops for step in flow.publications}
+    steps = [step for flow in flows if flow.drops for step in flow.publications]
+    for name in set(queues) - scene.queues.keys():  # A classic queue gets back what a closed channel has held, too.
+        drops = any(scene.values_of(name, key) for key in (*LIMITS, "message-ttl"))
+        steps += [step for step in scene.publications_for(name) if drops or "expiration" in properties_of(step)]
+    return {step.name for step in steps}
 
 
 def transaction_of(scene):
@@ -282,6 +286,12 @@ def transaction_of(scene):
                 return [*reversed(steps), scene.step]
             steps.append(step)
     return []
+
+
+def commits_of(scene):
+    """Yields the steps of each transaction that has been committed so far."""
+    scenes = (replace(scene, earlier_steps=scene.steps[:at], step=one) for at, one in enumerate(scene.steps))
+    return filter(None, map(transaction_of, scenes))
 
 
 def may_requeue(step):

@@ -126,7 +126,7 @@ class Ledger:
                 self.taken_from_successor[message, one] += 1
 
     def duplicates(self):
-        """A classic queue that is asked to requeue or reject an orphan may do so with a message that its client still holds."""
+        """In place of an orphan, a classic queue may requeue or reject a message that its client still holds."""
         found = Counter()
         for (message, _), count in self.taken_from_successor.items():
             found[message] += max(0, count - self.published[message])

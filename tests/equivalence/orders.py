@@ -1,7 +1,6 @@
 """Recognizes the causes that change the order of a queue's messages: priorities, and dead letters among others."""
 
 import re
-from dataclasses import replace
 from math import inf
 from operator import eq, gt, lt, ne
 
@@ -9,15 +8,17 @@ from tests.equivalence.flows import (
     Cause,
     all_at_a_limit,
     all_if_dropping,
+    commits_of,
     is_commit,
+    is_content,
     properties_of,
     step_name,
-    transaction_of,
 )
 from tests.equivalence.observations import Aspect
 from tests.equivalence.steps import (
     Crowd,
     Declare,
+    Settle,
 )
 from tests.equivalence.symptoms import codes_in
 
@@ -111,16 +112,14 @@ def mixes_dead_letters(flow):
         if any(map(ne, alone, ours)):
             return False
     is_fanned_out = any(len(flow.scene.targets(step)) > 1 for step in flow.publications)
-    is_cycle = any(source in flow.scene.downstream(flow.name) for source in map(_source_of, swap))
-    return all(map(_source_of, swap)) or is_fanned_out or is_cycle or _is_committed_with_source(swap, flow)
+    return all(map(_source_of, swap)) or is_fanned_out or _is_committed_with_source(swap, flow)
 
 
 def _is_committed_with_source(swap, flow):
     """The transaction of the message that came directly has also published to the dead letter's queue."""
     direct, dead = sorted(swap, key=lambda one: bool(_source_of(one)))
     scene, step = flow.scene, _step_of(direct, flow)
-    commits = (replace(scene, earlier_steps=scene.steps[:at], step=one) for at, one in enumerate(scene.steps))
-    together = next((steps for steps in map(transaction_of, commits) if step in steps), [])
+    together = next((steps for steps in commits_of(scene) if step in steps), [])
     return any(one in together for one in scene.publications_for(_source_of(dead)))
 
 
@@ -144,6 +143,31 @@ def come_after_closing(flow):
     return is_closed and flow.ready[0] == flow.ready[1] and all(map(_source_of, alone + ours))
 
 
+def circles(flow):
+    """Its dead letters come back to it, and push out other messages at its limit, depending on when they do."""
+    return flow.is_limited and flow.exceeds(flow.published) and flow.scene.is_in_cycle(flow.name)
+
+
+def has_reordered_commit(flow):
+    """An earlier commit has left as many messages on both brokers, but others, or in another order."""
+    return (
+        flow.is_limited
+        and flow.exceeds(flow.published)
+        and any(
+            any(isinstance(one, Settle) and one.how != "ack" for one in steps)
+            and any(one in steps for one in flow.publications)
+            for steps in commits_of(flow.scene)
+        )
+    )
+
+
+def is_other_message(difference, flow):
+    """This queue, or one that gets its dead letters, has delivered as many messages on both brokers."""
+    if difference.aspect != Aspect.DELIVERED or difference.subject not in flow.scene.downstream(flow.name):
+        return False
+    return eq(*(sum(map(len, side.values())) for side in (difference.alone, difference.ours)))
+
+
 def _source_of(delivery):
     return delivery.traits.get("header x-last-death-queue")
 
@@ -156,5 +180,7 @@ REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
 SHARED_PRIORITY = Cause(shares_priorities, is_own_delivery, all_if_dropping)
 MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
 AFTER_CLOSING = Cause(come_after_closing, is_own_delivery)
+CYCLE = Cause(circles, is_content, all_at_a_limit)
+REORDERED_COMMIT = Cause(has_reordered_commit, is_other_message, all_at_a_limit)
 OTHER_COPY = Cause(lambda flow: True, is_other_copy)
 REQUEUED_DROPPED = Cause(drops_requeued_first, is_own_delivery, less_urgent_messages)

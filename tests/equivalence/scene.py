@@ -75,6 +75,10 @@ class Scene:
             left = {target for name in left for target in self._dead_letter_targets(name)} - found
         return found
 
+    def is_in_cycle(self, queue):
+        """Tells whether its dead letters may come back to it from another queue."""
+        return any(queue in self.downstream(other) for other in self.downstream(queue) - {queue})
+
     def _dead_letter_targets(self, queue):
         declarations = [one for one in self.steps if isinstance(one, Declare | Crowd) and one.queue == queue]
         declarations += [one for one in self.steps if isinstance(one, Delay) and queue == DELAY_QUEUE]

@@ -205,6 +205,7 @@ class Side:
         self.connections, self.channels = {}, {}
         self.queues = {}  # those that may exist -> the connection that may use it
         self.server_names = {}  # by the name in the program
+        self.given_names = {}  # the reverse, with those of deleted queues too
         self.exchanges, self.policies = set(), set()  # to delete: their names, and their paths in the management API
         self.owners = set()  # the connections that may have an exclusive queue
 
@@ -219,7 +220,7 @@ class Side:
         return _with_texts(value, self._text_in_program)
 
     def _text_in_program(self, text):
-        for name, given in self.server_names.items():
+        for given, name in self.given_names.items():
             text = text.replace(given, name)
         return text.replace(self.prefix, "")
 

@@ -109,7 +109,7 @@ class Declare(Step):
         answer = await channel.ask(spec.Queue.Declare(0, name, *flags, side.on_broker(self.arguments)))
         channel.last_declared = self.queue
         if self.is_named_by_server:
-            side.server_names[self.queue] = answer.queue
+            side.server_names[self.queue], side.given_names[answer.queue] = answer.queue, self.queue
         if self.exclusive and not self.passive:
             side.queues[self.queue] = self.channel[0]
 

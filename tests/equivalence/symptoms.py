@@ -72,7 +72,8 @@ def is_count_of_consumers(difference, scene):
         return False
     holders = scene.ours.holders[difference.subject]
     if scene.was_declared_with(difference.subject, SINGLE_CONSUMER):
-        return min(1, difference.alone) <= difference.ours <= min(1, difference.alone) + holders
+        postponements = bool(scene.values_of(difference.subject, "expires"))
+        return min(1, difference.alone) <= difference.ours <= min(1, difference.alone + postponements) + holders
     return difference.alone < difference.ours <= difference.alone + holders
 
 

@@ -28,7 +28,7 @@ class Closed(Exception):
 
 
 class TooSlow(Exception):
-    """The machine has stalled at a moment at which the outcome depends on time."""
+    """The outcome has depended on the speed of the machine, as after a stall."""
 
 
 class Channel:
