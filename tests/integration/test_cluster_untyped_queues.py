@@ -368,6 +368,17 @@ def test_a_queue_with_a_single_active_consumer_takes_no_exclusive_one(site):
     assert consumes(site.channel(), "jobs")
 
 
+def test_a_consumer_with_a_priority_does_not_displace_the_single_active_one(site):
+    first, second = site.channel(), site.channel(1)
+    first.queue_declare("single", durable=True, arguments={"x-single-active-consumer": True})
+    deliveries = first.consume("single", inactivity_timeout=0.1)
+    next(deliveries)
+    second.basic_consume("single", lambda *_: None, arguments={"x-priority": 5})
+
+    second.basic_publish("", "single", b"for the first")
+    assert wait_until(lambda: next(deliveries)[2], PATIENCE_SECONDS, "the first consumer gets it") == b"for the first"
+
+
 def test_one_of_several_simultaneous_exclusive_consumers_wins(site):
     channels = [site.channel(turn) for turn in range(6)]
     together = threading.Barrier(len(channels), timeout=PATIENCE_SECONDS)

@@ -18,8 +18,15 @@ admitted(#'basic.consume'{queue = Name, exclusive = IsExclusive, arguments = Arg
     case Queue =/= none andalso {IsRefused(), IsExclusive} of
         {true, _} -> {refused, in_exclusive_use(Resource)};
         {false, true} -> Method#'basic.consume'{arguments = lists:keysort(1, [{argument(), bool, true} | Arguments])};
-        _ -> Method
+        {false, false} -> Method#'basic.consume'{arguments = without_takeover(Queue, Arguments)};
+        false -> Method
     end.
+
+%% In a quorum queue, a consumer with a higher priority would displace the single active one. RabbitMQ is still to
+%% refuse a priority that is no number.
+without_takeover(Queue, Arguments) ->
+    Priorities = [Field || {<<"x-priority">>, _, Priority} = Field <- Arguments, is_integer(Priority)],
+    case has_single_consumer(Queue) of true -> Arguments -- Priorities; false -> Arguments end.
 
 has_single_consumer(Queue) ->
     rabbit_misc:table_lookup(amqqueue:get_arguments(Queue), <<"x-single-active-consumer">>) =:= {bool, true}.
