@@ -107,7 +107,7 @@ ALLOWED = [
     ),
     row_of_delivery(
         "global_qos",
-        "A change of global QoS reaches a consumer that began under global QoS, even where RabbitMQ denies global QoS.",
+        "A consumer that began under global QoS gets a higher one later, even where RabbitMQ denies global QoS.",
         symptoms.is_changed_global_prefetch,
     ),
     row_of(
@@ -163,6 +163,11 @@ ALLOWED = [
         "A message with a TTL of 0 stays for a millisecond, or until it is next in line, and meanwhile counts towards "
         "a length limit.",
         causes.ZERO_TTL,
+    ),
+    row_of(
+        "death_reason",
+        "A message that has expired and is also beyond a length limit may be dead-lettered for either reason.",
+        causes.EITHER_REASON,
     ),
     row_of(
         "delay",

@@ -15,9 +15,11 @@ from tests.equivalence.flows import (
     count_of,
     fails_only_alone,
     is_any_effect,
+    is_commit,
     is_content,
     is_content_or_outcome,
     is_count,
+    is_other_reason,
     is_outcome,
     may_requeue,
     newest_messages,
@@ -134,7 +136,9 @@ def ignores_old_delivery(flow):
 def crashes_at_old_delivery(flow):
     """A classic queue fails if none of its messages has that position, and is then unavailable for a moment."""
     is_away = flow.scene.alone.values.get((Aspect.READY, flow.name)) == f"error {NOT_FOUND}"
-    return is_away and flow.scene.alone.settled_orphans[flow.name] > 0 and isinstance(flow.scene.step, Settle)
+    has_cancelled = any(aspect == Aspect.CANCELLED for aspect, _ in flow.scene.alone.values)
+    settles = isinstance(flow.scene.step, Settle) or is_commit(flow.scene)
+    return (is_away or has_cancelled) and settles and flow.scene.alone.settled_orphans[flow.name] > 0
 
 
 def is_effect_of_crash(difference, flow):
@@ -216,6 +220,10 @@ def keeps_zero_ttl(flow):
     return flow.shortest_ttl == 0 and (flow.exceeds(flow.published) or len(ours) > len(alone))
 
 
+def expires_at_limit(flow):
+    return 0 < flow.shortest_ttl <= SHORT_TTL_MS and flow.exceeds(flow.published)
+
+
 def holds_back(flow):
     delayed = delayed_messages(flow)
     alone, ours = ([one for one in side if "header x-opt-delivery-time" in one.traits] for side in flow.deliveries)
@@ -248,6 +256,7 @@ PAUSE = Cause(pauses, is_content_or_outcome, newest_messages)
 LATE_REJECT_DLX = Cause(dead_letters_oldest, is_content_or_outcome, all_messages)
 BYTES = Cause(counts_properties, is_any_effect, all_messages)
 COUNTED_EXPIRED = Cause(counts_expired, is_higher_count)
+EITHER_REASON = Cause(expires_at_limit, is_other_reason)
 ZERO_TTL = Cause(keeps_zero_ttl, is_any_effect, all_at_a_limit)
-DELIVERY_TIME = Cause(holds_back, is_content, delayed_messages)
+DELIVERY_TIME = Cause(holds_back, is_content, lambda flow: delayed_messages(flow) + all_at_a_limit(flow))
 QUORUM_POLICY = Cause(follows_quorum_policy, is_content_or_outcome, all_messages)

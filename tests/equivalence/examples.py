@@ -193,6 +193,8 @@ CASES = [
     ("commit_order", scene(DROPS, [SELECT, UNCOMMITTED, REQUEUE, COMMIT, ACK], seen(got="a"), seen(got="b"))),
     (None, scene(DROPS, [SELECT, UNCOMMITTED, REQUEUE, COMMIT, ACK], seen(got="a"), seen())),
     (None, scene(DROPS, [SELECT, UNCOMMITTED, COMMIT, REQUEUE, COMMIT, ACK], seen(got="a"), seen(got="b"))),
+    ("death_reason", scene(DROPS | {"message-ttl": 100}, [BURST], died("maxlen"), died("expired"))),
+    (None, scene({"message-ttl": 100}, [BURST], died("maxlen"), died("expired"))),
     ("refusal_code", scene({}, [EXCLUSIVE, INVALID], seen(code=406), seen(code=403))),
     (None, scene({}, [INVALID], seen(code=406), seen(code=403))),
     (None, scene({}, [EXCLUSIVE, INVALID], seen(), seen(code=403))),

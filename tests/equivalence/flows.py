@@ -219,9 +219,13 @@ def is_content_or_outcome(difference, flow):
 
 
 def is_any_effect(difference, flow):
-    """A message may also have died for another reason in this queue."""
+    return is_content_or_outcome(difference, flow) or is_other_reason(difference, flow)
+
+
+def is_other_reason(difference, flow):
+    """A message has died in this queue, on one broker at its limit, and on the other by its TTL."""
     if difference.aspect != Aspect.TRAIT:
-        return is_content_or_outcome(difference, flow)
+        return False
     deaths = difference.delivery.traits.get("header x-death", ())
     reasons = r"expired|maxlen"
     return (

@@ -113,7 +113,7 @@ class Judge:
         report, first = self.report, await self._run(program)
         report.programs += 1
         repeats = [await self._run(program) for _ in range(REPEATS)] if first and first.findings else []
-        if first is None or not all(repeat and _is_alike_alone(first, repeat) for repeat in repeats):
+        if first is None or not all(repeat and _is_comparable(first, repeat) for repeat in repeats):
             report.undecided[name] = [finding.kind for finding in first.findings] if first else "too slow"
             return []
         report.steps += len(program)
@@ -153,8 +153,11 @@ class Judge:
         ]
 
 
-def _is_alike_alone(first, second):
-    return all(one == other for one, other in zip(first.outlines, second.outlines, strict=False))
+def _is_comparable(first, second):
+    """RabbitMQ has done the same with classic queues in both runs, alone, and in our cluster if it has no others."""
+    has_varied_in_ours = not first.queue_types["quorum"] and not second.findings
+    is_alike_alone = all(one == other for one, other in zip(first.outlines, second.outlines, strict=False))
+    return is_alike_alone and not has_varied_in_ours
 
 
 def _finding_of(result, kind):

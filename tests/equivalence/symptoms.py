@@ -127,13 +127,13 @@ def is_refused_deletion(difference, scene):
 
 
 def is_changed_global_prefetch(difference, scene):
-    """A consumer holds what its channel's new prefetch allows, and another number on RabbitMQ alone."""
+    """A consumer holds what its channel's new prefetch allows, and fewer on RabbitMQ alone."""
     if difference.aspect not in (Aspect.DELIVERED, Aspect.READY):
         return False
     is_empty = scene.ours.values.get((Aspect.READY, difference.subject)) == 0
     for consumer in scene.alone.held | scene.ours.held:
         held, prefetch = scene.ours.held[consumer], scene.changed_global_prefetch(consumer.name)
-        if consumer.queue == difference.subject and prefetch is not None and held != scene.alone.held[consumer]:
+        if consumer.queue == difference.subject and prefetch is not None and held > scene.alone.held[consumer]:
             has_got_more = consumer.name in scene.ours.deliveries.get(consumer.queue, {})
             is_full, is_over = 0 < prefetch <= held, 0 < prefetch < held
             if (is_full or is_empty) and not (is_over and has_got_more):

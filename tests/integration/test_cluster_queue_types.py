@@ -108,10 +108,10 @@ def test_a_change_of_global_qos_reaches_the_consumer_of_a_quorum_queue(safe):
         await_only(2)
         channel.basic_qos(prefetch_count=5, global_qos=True)
         await_only(5)
-        channel.basic_qos(prefetch_count=1, global_qos=True)
+        channel.basic_qos(prefetch_count=2, global_qos=True)
         channel.basic_ack(5, multiple=True)
-        await_only(6)
-        assert received == [(b"%d" % number, False) for number in range(6)]
+        await_only(7)
+        assert received == [(b"%d" % number, False) for number in range(7)]
         assert observer.queue_declare("tasks", passive=True).method.consumer_count == 1
 
 

@@ -268,7 +268,13 @@ def test_a_queue_keeps_its_derived_policy_when_it_gets_other_arguments(site):
 
 @pytest.mark.parametrize(
     "program",
-    ["own 2, global 15", "own 2, global 0", "global 15, own 2, consume, global 0", "global 3, consume, own 2"],
+    [
+        "own 2, global 15",
+        "own 2, global 0",
+        "global 15, own 2, consume, global 0",
+        "global 3, consume, own 2",
+        "global 15, consume, global 2",
+    ],
 )
 def test_a_consumer_with_two_prefetches_holds_what_it_holds_where_classic_is_the_default(site, program):
     if "consume" in program and site.is_older("4.0"):

@@ -6,7 +6,8 @@
 %%
 %% A channel may have both prefetches. Where RabbitMQ permits global QoS, the lower one counts, and setting the
 %% consumers' own lifts the global one. Where it does not, the later one counts, and a consumer that has started with
-%% its own keeps that.
+%% its own keeps that. One that has started with a global prefetch never gets less than that there, as it would not from
+%% RabbitMQ: messages that it would have got might expire meanwhile.
 %%
 %% A prefetch does not count for a consumer that acknowledges nothing. A quorum queue would apply it, and keep messages
 %% waiting until they expire or are dropped.
@@ -62,12 +63,15 @@ lower(0, Count) -> Count;
 lower(Count, 0) -> Count;
 lower(One, Other) -> min(One, Other).
 
+higher(One, Other) when One =:= 0; Other =:= 0 -> 0;
+higher(One, Other) -> max(One, Other).
+
 %% Passes a global prefetch on to the running consumers, and forgets those whose queues are gone.
 passed_on(Count, #prefetches{consumers = Consumers} = Known) ->
     Running = maps:filter(fun(_, {Name, _, _}) -> quorum_queue(Name) =/= [] end, Consumers),
     ReachesAll = permits_global_qos(),
-    Wanted = [{Name, Tag, lower(Own, Count)} || {Tag, {Name, Own, Global}} <- maps:to_list(Running),
-                                                ReachesAll orelse Global =/= none],
+    Wanted = [{Name, Tag, case ReachesAll of true -> lower(Own, Count); false -> higher(Global, Count) end}
+        || {Tag, {Name, Own, Global}} <- maps:to_list(Running), ReachesAll orelse Global =/= none],
     %% Global QoS must not reach the channel even if this fails.
     [catch change(Queue, maps:from_list([{Tag, Prefetch} || {Of, Tag, Prefetch} <- Wanted, Of =:= Name]))
         || Name <- lists:usort([Of || {Of, _, _} <- Wanted]), Queue <- quorum_queue(Name)],
