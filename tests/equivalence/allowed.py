@@ -186,6 +186,7 @@ ALLOWED = [
         orders.CYCLE,
         orders.OTHER_COPY,
         orders.AFTER_CLOSING,
+        orders.CLOSED_CONSUMER,
     ),
     row_of(
         "requeue_priority",

@@ -130,7 +130,7 @@ def overrides_overflow(flow):
 def ignores_old_delivery(flow):
     """A classic queue knows a delivery by its position in the queue, which a message of its successor has too."""
     settled, (alone, ours) = flow.scene.alone.settled_orphans[flow.name], map(len, flow.deliveries)
-    return 0 < max(abs(flow.surplus), abs(ours - alone)) <= settled
+    return 0 < max(abs(flow.surplus), abs(flow.surplus_downstream), abs(ours - alone)) <= settled
 
 
 def crashes_at_old_delivery(flow):
@@ -197,7 +197,7 @@ def counts_expired(flow):
 def expires_behind_others(flow):
     """A quorum queue looks at the first requeued message and the first of each priority, a classic one at its head."""
     has_priorities = "max-priority" in flow.scene.queues[flow.name].alone or has_shared_priority(flow)
-    is_passed = has_priorities or any(map(may_requeue, flow.scene.steps))
+    is_passed = has_priorities or any(map(may_requeue, flow.scene.steps)) or bool(flow.scene.ours.ever_closed)
     expiring = sum(map(count_of, expiring_messages(flow)))
     return is_passed and flow.ready[1] > 0 and 0 < -flow.surplus <= expiring
 
@@ -245,7 +245,11 @@ def follows_quorum_policy(flow):
 EARLY_EXPIRY = Cause(expires_behind_others, is_early_dead_letter, expiring_messages)
 FULL_REQUEUE = Cause(requeues_beyond_limit, is_content)
 COMMIT_ORDER = Cause(settles_first, is_content)
-SUCCESSOR = Cause(commits_to_successor, lambda *both: is_content(*both) or is_outcome(*both), accepted_and_dropped)
+SUCCESSOR = Cause(
+    commits_to_successor,
+    lambda *both: is_content(*both) or is_outcome(*both),
+    lambda flow: accepted_and_dropped(flow) + all_at_a_limit(flow),
+)
 HIGHEST_PREFETCH = Cause(holds_highest_prefetch, is_waiting_or_refused, newest_if_missing)
 LATE_OVERFLOW = Cause(overrides_overflow, is_content_or_outcome, newest_messages)
 OLD_DELIVERY = Cause(ignores_old_delivery, is_content)

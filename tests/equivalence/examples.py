@@ -85,6 +85,7 @@ TO_Q1 = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "q1"}
 SOURCE, DEAD = Declare("a1", "q2", TO_Q1), {"header x-last-death-queue": "q2"}
 TO_SOURCE, DIRECT = Publish("a1", "M", "q2", commits=False), Publish("a1", "m", "q1")
 REQUEUE, EXCLUSIVE = Settle("a1", "nack", requeue=True), Consume("b1", "q1", "c2", exclusive=True)
+NO_ACK = Consume("a1", "q1", "c1", no_ack=True)
 INVALID = Consume("a1", "q1", "c1", {"x-stream-offset": "first"})
 DROPS_HEAD, PRIORITIES = DROPS | {"overflow": "drop-head"}, {"max-priority": 5}
 OVERRIDDEN = [Declare("a1", "q1", {"x-overflow": "drop-head"}), replace(policy(REFUSES), is_of_operator=True), BURST]
@@ -195,6 +196,9 @@ CASES = [
     (None, scene(DROPS, [SELECT, UNCOMMITTED, COMMIT, REQUEUE, COMMIT, ACK], seen(got="a"), seen(got="b"))),
     ("death_reason", scene(DROPS | {"message-ttl": 100}, [BURST], died("maxlen"), died("expired"))),
     (None, scene({"message-ttl": 100}, [BURST], died("maxlen"), died("expired"))),
+    ("dead_letter_order", scene({}, [NO_ACK, BURST], seen(0, code=406), seen(3, code=406))),
+    (None, scene({}, [NO_ACK, BURST], seen(3, code=406), seen(0, code=406))),
+    (None, scene({}, [NO_ACK, BURST], seen(0), seen(3))),
     ("refusal_code", scene({}, [EXCLUSIVE, INVALID], seen(code=406), seen(code=403))),
     (None, scene({}, [INVALID], seen(code=406), seen(code=403))),
     (None, scene({}, [EXCLUSIVE, INVALID], seen(), seen(code=403))),

@@ -264,7 +264,9 @@ def all_if_dropping(flow):
 
 
 def all_at_a_limit(flow):
-    return flow.publications if flow.is_limited else []
+    """Returns those of this queue and of the receivers of its dead letters, where they have a limit."""
+    flows = [Flow(name, flow.scene) for name in flow.scene.downstream(flow.name) if name in flow.scene.queues]
+    return [step for one in flows if one.is_limited for step in one.publications]
 
 
 def newest_messages(flow):

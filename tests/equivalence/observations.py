@@ -54,6 +54,7 @@ class Observation:
     holders: Counter = field(default_factory=Counter)  # by queue: the gets and former consumers that hold a delivery
     settled_orphans: Counter = field(default_factory=Counter)  # by queue: deliveries that ended after its deletion
     ever_delivered: set = field(default_factory=set)  # pairs of a message and a queue, in all steps so far
+    ever_closed: set = field(default_factory=set)  # the channels that the broker has closed, in all steps so far
 
     def add(self, aspect, subject, value):
         self.values[aspect, subject] = (*self.values.get((aspect, subject), ()), value)

@@ -16,6 +16,7 @@ from tests.equivalence.flows import (
 )
 from tests.equivalence.observations import Aspect
 from tests.equivalence.steps import (
+    Consume,
     Crowd,
     Declare,
     Settle,
@@ -143,6 +144,13 @@ def come_after_closing(flow):
     return is_closed and flow.ready[0] == flow.ready[1] and all(map(_source_of, alone + ours))
 
 
+def outlast_closed_consumer(flow):
+    """RabbitMQ alone has lost them to a consumer that acknowledges nothing, and whose channel was being closed."""
+    closed = {name for aspect, name in flow.scene.alone.values if aspect == Aspect.CLOSED}
+    consumers = [one for one in flow.scene.steps if isinstance(one, Consume) and one.queue == flow.name]
+    return flow.surplus > 0 and any(one.no_ack and one.channel in closed for one in consumers)
+
+
 def circles(flow):
     """Its dead letters come back to it, and push out other messages at its limit, depending on when they do."""
     return flow.is_limited and flow.exceeds(flow.published) and flow.scene.is_in_cycle(flow.name)
@@ -182,5 +190,6 @@ MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
 AFTER_CLOSING = Cause(come_after_closing, is_own_delivery)
 CYCLE = Cause(circles, is_content, all_at_a_limit)
 REORDERED_COMMIT = Cause(has_reordered_commit, is_other_message, all_at_a_limit)
+CLOSED_CONSUMER = Cause(outlast_closed_consumer, is_content)
 OTHER_COPY = Cause(lambda flow: True, is_other_copy)
 REQUEUED_DROPPED = Cause(drops_requeued_first, is_own_delivery, less_urgent_messages)

@@ -173,6 +173,7 @@ class ClientChannel(Channel):
         if closed.code != BY_CLIENT:
             self._side.ledger.refused.update(self._unconfirmed.values())
             self._side.seen.add(Aspect.CLOSED, self.name, closed.code)
+            self._side.seen.ever_closed.add(self.name)
             self._side.seen.error_texts.append(self._side.in_program(closed.text))
 
     def _end_wait(self, result):
@@ -225,7 +226,8 @@ class Side:
         return text.replace(self.prefix, "")
 
     def begin_step(self):
-        self.step, self.seen = self.step + 1, Observation(ever_delivered=self.seen.ever_delivered)
+        self.step += 1
+        self.seen = Observation(ever_delivered=self.seen.ever_delivered, ever_closed=self.seen.ever_closed)
         for channel in self.channels.values():
             if channel.mode is None:
                 channel.forget_unconfirmed()
