@@ -15,19 +15,21 @@ from tests.equivalence.flows import (
     count_of,
     fails_only_alone,
     is_any_effect,
+    is_commit,
     is_content,
     is_content_or_outcome,
     is_count,
+    is_other_reason,
     is_outcome,
     may_requeue,
     newest_messages,
     properties_of,
     transaction_of,
 )
-from tests.equivalence.observations import Aspect
+from tests.equivalence.observations import ABSENT, Aspect
 from tests.equivalence.orders import has_shared_priority
 from tests.equivalence.scene import LIMITS
-from tests.equivalence.side import COMMON_KEYS
+from tests.equivalence.side import COMMON_KEYS, NOT_FOUND
 from tests.equivalence.steps import (
     SHORT_TTL_MS,
     Policy,
@@ -115,19 +117,32 @@ def is_waiting_or_refused(difference, flow):
 def overrides_overflow(flow):
     """A classic queue prefers its argument, and a quorum queue its policy."""
     scene = flow.scene
+    imposed = [one for one in scene.steps if isinstance(one, Policy) and one.is_of_operator]
     return (
         flow.refuses
         and scene.was_declared_with(flow.name, "x-overflow")
         and scene.queues[flow.name].alone.get("overflow") == "drop-head"
-        and any(one.get("overflow") == "reject-publish" for one in scene.policies_of(flow.name, only_late=True))
+        and any(one.definition.get("overflow") == "reject-publish" for one in imposed)
         and flow.exceeds(flow.published)
     )
 
 
 def ignores_old_delivery(flow):
     """A classic queue knows a delivery by its position in the queue, which a message of its successor has too."""
-    settled = flow.scene.alone.settled_orphans[flow.name]
-    return 0 < abs(flow.surplus) <= settled
+    settled, (alone, ours) = flow.scene.alone.settled_orphans[flow.name], map(len, flow.deliveries)
+    return 0 < max(abs(flow.surplus), abs(flow.surplus_downstream), abs(ours - alone)) <= settled
+
+
+def crashes_at_old_delivery(flow):
+    """A classic queue fails if none of its messages has that position, and is then unavailable for a moment."""
+    is_away = flow.scene.alone.values.get((Aspect.READY, flow.name)) == f"error {NOT_FOUND}"
+    has_cancelled = any(aspect == Aspect.CANCELLED for aspect, _ in flow.scene.alone.values)
+    settles = isinstance(flow.scene.step, Settle) or is_commit(flow.scene)
+    return (is_away or has_cancelled) and settles and flow.scene.alone.settled_orphans[flow.name] > 0
+
+
+def is_effect_of_crash(difference, flow):
+    return difference.subject == flow.name or (difference.aspect == Aspect.CANCELLED and difference.ours == ABSENT)
 
 
 def keeps_messages_at_late_limit(flow):
@@ -182,7 +197,7 @@ def counts_expired(flow):
 def expires_behind_others(flow):
     """A quorum queue looks at the first requeued message and the first of each priority, a classic one at its head."""
     has_priorities = "max-priority" in flow.scene.queues[flow.name].alone or has_shared_priority(flow)
-    is_passed = has_priorities or any(map(may_requeue, flow.scene.steps))
+    is_passed = has_priorities or any(map(may_requeue, flow.scene.steps)) or bool(flow.scene.ours.ever_closed)
     expiring = sum(map(count_of, expiring_messages(flow)))
     return is_passed and flow.ready[1] > 0 and 0 < -flow.surplus <= expiring
 
@@ -203,6 +218,10 @@ def is_higher_count(difference, flow):
 def keeps_zero_ttl(flow):
     alone, ours = flow.deliveries
     return flow.shortest_ttl == 0 and (flow.exceeds(flow.published) or len(ours) > len(alone))
+
+
+def expires_at_limit(flow):
+    return 0 < flow.shortest_ttl <= SHORT_TTL_MS and flow.exceeds(flow.published)
 
 
 def holds_back(flow):
@@ -226,16 +245,22 @@ def follows_quorum_policy(flow):
 EARLY_EXPIRY = Cause(expires_behind_others, is_early_dead_letter, expiring_messages)
 FULL_REQUEUE = Cause(requeues_beyond_limit, is_content)
 COMMIT_ORDER = Cause(settles_first, is_content)
-SUCCESSOR = Cause(commits_to_successor, lambda *both: is_content(*both) or is_outcome(*both), accepted_and_dropped)
+SUCCESSOR = Cause(
+    commits_to_successor,
+    lambda *both: is_content(*both) or is_outcome(*both),
+    lambda flow: accepted_and_dropped(flow) + all_at_a_limit(flow),
+)
 HIGHEST_PREFETCH = Cause(holds_highest_prefetch, is_waiting_or_refused, newest_if_missing)
 LATE_OVERFLOW = Cause(overrides_overflow, is_content_or_outcome, newest_messages)
 OLD_DELIVERY = Cause(ignores_old_delivery, is_content)
+CRASH_ALONE = Cause(crashes_at_old_delivery, is_effect_of_crash)
 LATE_LIMIT = Cause(keeps_messages_at_late_limit, is_content)
 OVERSHOOT = Cause(overshoots, is_content_or_outcome, accepted_and_dropped)
 PAUSE = Cause(pauses, is_content_or_outcome, newest_messages)
 LATE_REJECT_DLX = Cause(dead_letters_oldest, is_content_or_outcome, all_messages)
 BYTES = Cause(counts_properties, is_any_effect, all_messages)
 COUNTED_EXPIRED = Cause(counts_expired, is_higher_count)
+EITHER_REASON = Cause(expires_at_limit, is_other_reason)
 ZERO_TTL = Cause(keeps_zero_ttl, is_any_effect, all_at_a_limit)
-DELIVERY_TIME = Cause(holds_back, is_content, delayed_messages)
+DELIVERY_TIME = Cause(holds_back, is_content, lambda flow: delayed_messages(flow) + all_at_a_limit(flow))
 QUORUM_POLICY = Cause(follows_quorum_policy, is_content_or_outcome, all_messages)

@@ -85,9 +85,11 @@ TO_Q1 = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "q1"}
 SOURCE, DEAD = Declare("a1", "q2", TO_Q1), {"header x-last-death-queue": "q2"}
 TO_SOURCE, DIRECT = Publish("a1", "M", "q2", commits=False), Publish("a1", "m", "q1")
 REQUEUE, EXCLUSIVE = Settle("a1", "nack", requeue=True), Consume("b1", "q1", "c2", exclusive=True)
+NO_ACK = Consume("a1", "q1", "c1", no_ack=True)
 INVALID = Consume("a1", "q1", "c1", {"x-stream-offset": "first"})
 DROPS_HEAD, PRIORITIES = DROPS | {"overflow": "drop-head"}, {"max-priority": 5}
-OVERRIDDEN = [Declare("a1", "q1", {"x-overflow": "drop-head"}), policy(REFUSES), BURST]
+OVERRIDDEN = [Declare("a1", "q1", {"x-overflow": "drop-head"}), replace(policy(REFUSES), is_of_operator=True), BURST]
+CORRECTED = [OVERRIDDEN[0], policy(REFUSES), BURST]
 REVERSED = [Declare("a1", "q1", {"x-overflow": "reject-publish"}), policy(DROPS_HEAD), BURST]
 TWO_PRIORITIES = [Publish("a1", f"m{at}", "q1", count=20, properties={"priority": at}) for at in (1, 2)]
 LATE_DLX, QUORUM_ONLY = [DECLARE, policy(REFUSES_DLX), BURST], [policy(DROPS | {"target-group-size": 3}), BURST]
@@ -171,12 +173,32 @@ CASES = [
     (None, scene(DROPS, [BURST], seen(1, got="abc", held=2002), seen(got="a", held=2000))),
     (None, scene({}, [BURST], seen(got="abc", held=2002), seen(got="a", held=2000))),
     ("late_overflow", scene(REFUSES, OVERRIDDEN, seen(10, told="ack"), seen(11, told="nack"), classic=DROPS_HEAD)),
+    (None, scene(REFUSES, CORRECTED, seen(10, told="ack"), seen(11, told="nack"), classic=DROPS_HEAD)),
     (None, scene(REFUSES, OVERRIDDEN[1:], seen(10, told="ack"), seen(11, told="nack"), classic=DROPS_HEAD)),
     (None, scene(DROPS_HEAD, OVERRIDDEN, seen(10, told="ack"), seen(11, told="nack"))),
     (None, scene(DROPS_HEAD, REVERSED, seen(10, told="nack"), seen(10, told="ack"), classic=REFUSES)),
     ("old_delivery", scene({}, [REQUEUE], seen(12, orphans=1), seen(11, orphans=1))),
     (None, scene({}, [REQUEUE], seen(12, orphans=1), seen(10, orphans=1))),
     (None, scene({}, [REQUEUE], seen(12), seen(11))),
+    ("old_delivery", scene({}, [ACK], seen(5, got="abc", orphans=1), seen(6, got="ab", orphans=1))),
+    (None, scene({}, [ACK], seen(5, got="abc"), seen(6, got="ab"))),
+    ("old_delivery", scene({}, [ACK], seen("error 404", orphans=1), seen(9, orphans=1))),
+    (None, scene({}, [ACK], seen(9, orphans=1), seen("error 404", orphans=1))),
+    (None, scene({}, [ACK], seen("error 404"), seen(9))),
+    ("dead_letter_order", scene({}, COMMITS_BURST, seen(3, got="a", traits=DEAD, code=406), seen(3, code=406))),
+    (None, scene({}, COMMITS_BURST, seen(3, got="a", traits=DEAD, code=406), seen(2, code=406))),
+    (None, scene({}, COMMITS_BURST, seen(3, got="a", code=406), seen(3, code=406))),
+    ("dead_letter_order", scene(DROPS, [SOURCE, policy(ROUTE), BURST], seen(got="a"), seen(got="b"))),
+    (None, scene({}, [SOURCE, policy(ROUTE), BURST], seen(got="a"), seen(got="b"))),
+    (None, scene(DROPS, [policy(ROUTE), BURST], seen(got="a"), seen(got="b"))),
+    ("commit_order", scene(DROPS, [SELECT, UNCOMMITTED, REQUEUE, COMMIT, ACK], seen(got="a"), seen(got="b"))),
+    (None, scene(DROPS, [SELECT, UNCOMMITTED, REQUEUE, COMMIT, ACK], seen(got="a"), seen())),
+    (None, scene(DROPS, [SELECT, UNCOMMITTED, COMMIT, REQUEUE, COMMIT, ACK], seen(got="a"), seen(got="b"))),
+    ("death_reason", scene(DROPS | {"message-ttl": 100}, [BURST], died("maxlen"), died("expired"))),
+    (None, scene({"message-ttl": 100}, [BURST], died("maxlen"), died("expired"))),
+    ("dead_letter_order", scene({}, [NO_ACK, BURST], seen(0, code=406), seen(3, code=406))),
+    (None, scene({}, [NO_ACK, BURST], seen(3, code=406), seen(0, code=406))),
+    (None, scene({}, [NO_ACK, BURST], seen(0), seen(3))),
     ("refusal_code", scene({}, [EXCLUSIVE, INVALID], seen(code=406), seen(code=403))),
     (None, scene({}, [INVALID], seen(code=406), seen(code=403))),
     (None, scene({}, [EXCLUSIVE, INVALID], seen(), seen(code=403))),

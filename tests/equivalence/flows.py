@@ -3,7 +3,7 @@
 import re
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from math import inf
 
@@ -219,9 +219,13 @@ def is_content_or_outcome(difference, flow):
 
 
 def is_any_effect(difference, flow):
-    """A message may also have died for another reason in this queue."""
+    return is_content_or_outcome(difference, flow) or is_other_reason(difference, flow)
+
+
+def is_other_reason(difference, flow):
+    """A message has died in this queue, on one broker at its limit, and on the other by its TTL."""
     if difference.aspect != Aspect.TRAIT:
-        return is_content_or_outcome(difference, flow)
+        return False
     deaths = difference.delivery.traits.get("header x-death", ())
     reasons = r"expired|maxlen"
     return (
@@ -260,7 +264,9 @@ def all_if_dropping(flow):
 
 
 def all_at_a_limit(flow):
-    return flow.publications if flow.is_limited else []
+    """Returns those of this queue and of the receivers of its dead letters, where they have a limit."""
+    flows = [Flow(name, flow.scene) for name in flow.scene.downstream(flow.name) if name in flow.scene.queues]
+    return [step for one in flows if one.is_limited for step in one.publications]
 
 
 def newest_messages(flow):
@@ -270,7 +276,11 @@ def newest_messages(flow):
 
 def messages_of_dropping_queues(queues, scene):
     flows = [Flow(name, scene) for name in scene.queues if name in queues]
-    return {step.name for flow in flows if flow.drops for step in flow.publications}
+    steps = [step for flow in flows if flow.drops for step in flow.publications]
+    for name in set(queues) - scene.queues.keys():  # A classic queue gets back what a closed channel has held, too.
+        drops = any(scene.values_of(name, key) for key in (*LIMITS, "message-ttl"))
+        steps += [step for step in scene.publications_for(name) if drops or "expiration" in properties_of(step)]
+    return {step.name for step in steps}
 
 
 def transaction_of(scene):
@@ -282,6 +292,12 @@ def transaction_of(scene):
                 return [*reversed(steps), scene.step]
             steps.append(step)
     return []
+
+
+def commits_of(scene):
+    """Yields the steps of each transaction that has been committed so far."""
+    scenes = (replace(scene, earlier_steps=scene.steps[:at], step=one) for at, one in enumerate(scene.steps))
+    return filter(None, map(transaction_of, scenes))
 
 
 def may_requeue(step):

@@ -54,6 +54,7 @@ class Observation:
     holders: Counter = field(default_factory=Counter)  # by queue: the gets and former consumers that hold a delivery
     settled_orphans: Counter = field(default_factory=Counter)  # by queue: deliveries that ended after its deletion
     ever_delivered: set = field(default_factory=set)  # pairs of a message and a queue, in all steps so far
+    ever_closed: set = field(default_factory=set)  # the channels that the broker has closed, in all steps so far
 
     def add(self, aspect, subject, value):
         self.values[aspect, subject] = (*self.values.get((aspect, subject), ()), value)
@@ -118,13 +119,15 @@ class Ledger:
     orphans: Counter = field(default_factory=Counter)  # by queue: the deliveries that were held when it was deleted
     taken_from_successor: Counter = field(default_factory=Counter)  # by message and queue, after such a deletion
 
-    def take(self, message, queue):
+    def take(self, message, queue, source=None):
+        """A dead letter has come from the queue `source`."""
         self.taken[message] += 1
-        if self.orphans[queue]:
-            self.taken_from_successor[message, queue] += 1
+        for one in {queue, source}:
+            if self.orphans[one]:
+                self.taken_from_successor[message, one] += 1
 
     def duplicates(self):
-        """A classic queue that is asked to requeue an orphan may requeue a message that its client still holds."""
+        """In place of an orphan, a classic queue may requeue or reject a message that its client still holds."""
         found = Counter()
         for (message, _), count in self.taken_from_successor.items():
             found[message] += max(0, count - self.published[message])

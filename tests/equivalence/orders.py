@@ -1,23 +1,27 @@
 """Recognizes the causes that change the order of a queue's messages: priorities, and dead letters among others."""
 
 import re
-from dataclasses import replace
 from math import inf
-from operator import gt, lt, ne
+from operator import eq, gt, lt, ne
 
 from tests.equivalence.flows import (
     Cause,
     all_at_a_limit,
     all_if_dropping,
+    commits_of,
+    is_commit,
+    is_content,
     properties_of,
     step_name,
-    transaction_of,
 )
 from tests.equivalence.observations import Aspect
 from tests.equivalence.steps import (
+    Consume,
     Crowd,
     Declare,
+    Settle,
 )
+from tests.equivalence.symptoms import codes_in
 
 DEFAULT_PRIORITY, HIGHEST_RANK = 4, 31
 TRAITS_OF_DEATH = re.compile(r"exchange|routing_key|header x-death|header x-(first|last)-death-.*")
@@ -52,7 +56,9 @@ def less_urgent_messages(flow):
 
 
 def _highest(flow):
-    return flow.scene.queues[flow.name].alone.get("max-priority", 0)
+    """A classic queue counts a maximum of 0 as 1."""
+    settings = flow.scene.queues[flow.name].alone
+    return max(1, settings["max-priority"]) if "max-priority" in settings else 0
 
 
 def _maxima(scene, step):
@@ -93,7 +99,8 @@ def shares_priorities(flow):
     passed, first = (_rank(one, flow) for one in swap)
     is_levelled = passed == first and gt(*_priorities(swap, highest=_highest(flow)))
     is_higher = any(lt(*_priorities(swap, default)) for default in (0, DEFAULT_PRIORITY))
-    return flow.drops or is_higher or passed < first or is_levelled
+    is_uncapped = first > DEFAULT_PRIORITY + _highest(flow) and eq(*_priorities(swap, highest=_highest(flow)))
+    return flow.drops or is_higher or passed < first or is_levelled or is_uncapped
 
 
 def mixes_dead_letters(flow):
@@ -113,8 +120,7 @@ def _is_committed_with_source(swap, flow):
     """The transaction of the message that came directly has also published to the dead letter's queue."""
     direct, dead = sorted(swap, key=lambda one: bool(_source_of(one)))
     scene, step = flow.scene, _step_of(direct, flow)
-    commits = (replace(scene, earlier_steps=scene.steps[:at], step=one) for at, one in enumerate(scene.steps))
-    together = next((steps for steps in map(transaction_of, commits) if step in steps), [])
+    together = next((steps for steps in commits_of(scene) if step in steps), [])
     return any(one in together for one in scene.publications_for(_source_of(dead)))
 
 
@@ -131,6 +137,45 @@ def is_other_copy(difference, flow):
     return flow.name in targets and any(source in flow.scene.downstream(one) for one in targets - {flow.name})
 
 
+def come_after_closing(flow):
+    """A commit has closed its channel on both brokers, and its dead letters reach that channel only on one."""
+    alone, ours = flow.deliveries
+    is_closed = is_commit(flow.scene) and codes_in(flow.scene.alone) == codes_in(flow.scene.ours) != set()
+    return is_closed and flow.ready[0] == flow.ready[1] and all(map(_source_of, alone + ours))
+
+
+def outlast_closed_consumer(flow):
+    """RabbitMQ alone has lost them to a consumer that acknowledges nothing, and whose channel was being closed."""
+    closed = {name for aspect, name in flow.scene.alone.values if aspect == Aspect.CLOSED}
+    consumers = [one for one in flow.scene.steps if isinstance(one, Consume) and one.queue == flow.name]
+    return flow.surplus > 0 and any(one.no_ack and one.channel in closed for one in consumers)
+
+
+def circles(flow):
+    """Its dead letters come back to it, and push out other messages at its limit, depending on when they do."""
+    return flow.is_limited and flow.exceeds(flow.published) and flow.scene.is_in_cycle(flow.name)
+
+
+def has_reordered_commit(flow):
+    """An earlier commit has left as many messages on both brokers, but others, or in another order."""
+    return (
+        flow.is_limited
+        and flow.exceeds(flow.published)
+        and any(
+            any(isinstance(one, Settle) and one.how != "ack" for one in steps)
+            and any(one in steps for one in flow.publications)
+            for steps in commits_of(flow.scene)
+        )
+    )
+
+
+def is_other_message(difference, flow):
+    """This queue, or one that gets its dead letters, has delivered as many messages on both brokers."""
+    if difference.aspect != Aspect.DELIVERED or difference.subject not in flow.scene.downstream(flow.name):
+        return False
+    return eq(*(sum(map(len, side.values())) for side in (difference.alone, difference.ours)))
+
+
 def _source_of(delivery):
     return delivery.traits.get("header x-last-death-queue")
 
@@ -142,5 +187,9 @@ def is_own_delivery(difference, flow):
 REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
 SHARED_PRIORITY = Cause(shares_priorities, is_own_delivery, all_if_dropping)
 MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
+AFTER_CLOSING = Cause(come_after_closing, is_own_delivery)
+CYCLE = Cause(circles, is_content, all_at_a_limit)
+REORDERED_COMMIT = Cause(has_reordered_commit, is_other_message, all_at_a_limit)
+CLOSED_CONSUMER = Cause(outlast_closed_consumer, is_content)
 OTHER_COPY = Cause(lambda flow: True, is_other_copy)
 REQUEUED_DROPPED = Cause(drops_requeued_first, is_own_delivery, less_urgent_messages)

@@ -53,7 +53,8 @@ class Scene:
         steps = self.steps
         if only_late:
             steps = dropwhile(lambda one: not (isinstance(one, Declare | Crowd) and one.queue == queue), steps)
-        return [one.definition for one in steps if isinstance(one, Policy) and re.fullmatch(one.pattern, queue)]
+        found = [one.definition for one in steps if isinstance(one, Policy) and re.fullmatch(one.pattern, queue)]
+        return [one for one in found if not isinstance(one.get("max-length"), str)]  # RabbitMQ has refused that.
 
     def values_of(self, queue, key):
         """Returns each value that a declaration or a policy has given to this setting of the queue."""
@@ -73,6 +74,10 @@ class Scene:
             found |= left
             left = {target for name in left for target in self._dead_letter_targets(name)} - found
         return found
+
+    def is_in_cycle(self, queue):
+        """Tells whether its dead letters may come back to it from another queue."""
+        return any(queue in self.downstream(other) for other in self.downstream(queue) - {queue})
 
     def _dead_letter_targets(self, queue):
         declarations = [one for one in self.steps if isinstance(one, Declare | Crowd) and one.queue == queue]

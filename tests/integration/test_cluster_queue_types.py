@@ -20,11 +20,12 @@ SPECIAL = {
     "lazy": {"x-queue-mode": "lazy"},
     "versioned": {"x-queue-version": 2},
     "overflowing": {"x-max-length": 5, "x-overflow": "reject-publish-dlx"},
+    "refusing": {"x-max-length": 5, "x-overflow": "reject-publish"},
 }
 ORDINARY = {
     "plain": {},
-    "limited": {"x-max-length": 5, "x-overflow": "reject-publish", "x-message-ttl": 60_000, "x-unknown": "yes"},
-    "refusing bytes": {"x-max-length-bytes": 1000, "x-overflow": "reject-publish"},
+    "limited": {"x-max-length": 5, "x-message-ttl": 60_000, "x-unknown": "yes"},
+    "refusing bytes": {"x-max-length-bytes": 100_000_000, "x-overflow": "reject-publish"},
     "dead letters": {"x-dead-letter-exchange": "dead"},
     "meant as quorum": {"x-expires": 600_000, "x-delivery-limit": 3},
     "named quorum": {"x-expires": 600_000, "x-queue-type": "quorum"},
@@ -107,10 +108,10 @@ def test_a_change_of_global_qos_reaches_the_consumer_of_a_quorum_queue(safe):
         await_only(2)
         channel.basic_qos(prefetch_count=5, global_qos=True)
         await_only(5)
-        channel.basic_qos(prefetch_count=1, global_qos=True)
+        channel.basic_qos(prefetch_count=2, global_qos=True)
         channel.basic_ack(5, multiple=True)
-        await_only(6)
-        assert received == [(b"%d" % number, False) for number in range(6)]
+        await_only(7)
+        assert received == [(b"%d" % number, False) for number in range(7)]
         assert observer.queue_declare("tasks", passive=True).method.consumer_count == 1
 
 
