@@ -222,6 +222,16 @@ ALLOWED = [
         "the messages.",
         causes.SUCCESSOR,
     ),
+    Allowed(
+        "deleted_queue",
+        "If a queue is deleted during a transaction that has published to it, the commit may fail with 406.",
+        causes.is_failed_commit_to_deleted_queue,
+    ),
+    row_of(
+        "requeue_victim",
+        "Of several requeued messages, a full queue drops those first that came back first.",
+        orders.DROPPED_REQUEUED,
+    ),
 ]
 
 

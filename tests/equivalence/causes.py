@@ -36,6 +36,7 @@ from tests.equivalence.steps import (
     Publish,
     Settle,
 )
+from tests.equivalence.symptoms import PRECONDITION_FAILED, codes_in
 
 HIGHEST_PREFETCH_COUNT = 2000  # UNLIMITED_PREFETCH_COUNT in rabbit_fifo_client.erl
 RESUMING_SHARE = 0.8  # LOW_LIMIT in rabbit_fifo.hrl
@@ -97,6 +98,18 @@ def commits_to_successor(flow):
     later = [] if first is None else steps[first:]
     is_deleted = any(one.title == "Queue.Delete" and one.values["queue"] == flow.name for one in later)
     return is_deleted and flow.more_refusals < 0 and flow.surplus >= 0
+
+
+def is_failed_commit_to_deleted_queue(difference, scene):
+    """RabbitMQ alone drops these messages, and reports success."""
+    has_lost_target = any(
+        later.title == "Queue.Delete" and later.values["queue"] in scene.targets(step)
+        for step in transaction_of(scene)
+        if isinstance(step, Publish)
+        for later in scene.steps[scene.steps.index(step) : -1]
+    )
+    fails_only_ours = codes_in(scene.ours) == {PRECONDITION_FAILED} and not codes_in(scene.alone)
+    return has_lost_target and fails_only_ours and difference.subject == scene.step.channel
 
 
 def holds_highest_prefetch(flow):
@@ -227,7 +240,8 @@ def expires_at_limit(flow):
 def holds_back(flow):
     delayed = delayed_messages(flow)
     alone, ours = ([one for one in side if "header x-opt-delivery-time" in one.traits] for side in flow.deliveries)
-    return not ours and bool(alone or 0 < -flow.surplus <= sum(map(count_of, delayed)))
+    missing = delayed and delayed + expiring_messages(flow)  # Those no longer wait behind the delayed ones.
+    return not ours and bool(alone or 0 < -flow.surplus <= sum(map(count_of, missing)))
 
 
 def follows_quorum_policy(flow):

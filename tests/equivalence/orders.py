@@ -11,6 +11,7 @@ from tests.equivalence.flows import (
     commits_of,
     is_commit,
     is_content,
+    may_requeue,
     properties_of,
     step_name,
 )
@@ -169,6 +170,11 @@ def has_reordered_commit(flow):
     )
 
 
+def has_dropped_requeued(flow):
+    """Its limit has dropped as many requeued messages on both brokers, but those that came back first on ours."""
+    return not flow.refuses and flow.exceeds(flow.published) and any(map(may_requeue, flow.scene.earlier_steps))
+
+
 def is_other_message(difference, flow):
     """This queue, or one that gets its dead letters, has delivered as many messages on both brokers."""
     if difference.aspect != Aspect.DELIVERED or difference.subject not in flow.scene.downstream(flow.name):
@@ -191,5 +197,6 @@ AFTER_CLOSING = Cause(come_after_closing, is_own_delivery)
 CYCLE = Cause(circles, is_content, all_at_a_limit)
 REORDERED_COMMIT = Cause(has_reordered_commit, is_other_message, all_at_a_limit)
 CLOSED_CONSUMER = Cause(outlast_closed_consumer, is_content)
+DROPPED_REQUEUED = Cause(has_dropped_requeued, is_other_message, all_at_a_limit)
 OTHER_COPY = Cause(lambda flow: True, is_other_copy)
 REQUEUED_DROPPED = Cause(drops_requeued_first, is_own_delivery, less_urgent_messages)
