@@ -26,7 +26,7 @@ TARGETS = re.findall(r"^([a-z][a-z-]*):(?!=)", (TOP / "Makefile").read_text(), r
 # They reach no cluster, or only those that they make themselves. A new target is held to the rule unless it is here.
 OF_NO_CLUSTER = {"help", "setup", "client", "lint", "xref", "bench", "sim", "mutants", "past-faults", "docs", "test"}
 OF_NO_CLUSTER |= {f"test-{name}" for name in ("slow", "smoke", "versions", "matrix", "page", "swarm", "release", "all")}
-OF_NO_CLUSTER |= {"demo-setup", "tools", "test-quick", "test-contract", "test-equivalence"}
+OF_NO_CLUSTER |= {"demo-setup", "tools", "test-quick", "test-contract", "test-equivalence", "sim-backups"}
 OF_A_CLUSTER = [target for target in TARGETS if target not in OF_NO_CLUSTER]
 SIGNS = {
     "swarm": r"-m rmqcluster --stack \. |--target 'swarm'",
