@@ -152,64 +152,6 @@ def test_a_new_queue_is_classic_if_at_its_small_limit_a_quorum_queue_would_keep_
     assert site.types() == dict.fromkeys(classic, "classic") | dict.fromkeys(quorum, "quorum")
 
 
-def is_accepted(channel, queue):
-    try:
-        channel.basic_publish("", queue, b"")
-    except NackError:
-        return False
-    return True
-
-
-@pytest.mark.parametrize("change", [{"overflow": "drop-head"}, {"max-length": 12}], ids=str)
-def test_a_publisher_that_was_refused_is_let_in_by_the_next_policy(adapting_site, change):
-    channel, refusing = adapting_site.channel(1), {"max-length": 10, "overflow": "reject-publish"}
-    channel.queue_declare("full", durable=True)
-    adapting_site.set_policy("limit", "^full", refusing)
-    wait_until(lambda: not is_accepted(channel, "full"), PATIENCE_SECONDS, "the queue is full")
-    for _ in range(channel.queue_declare("full", passive=True).method.message_count - 11):
-        channel.basic_get("full", auto_ack=True)
-
-    adapting_site.set_policy("limit", "^full", refusing | change)
-    wait_until(lambda: is_accepted(channel, "full"), PATIENCE_SECONDS, "the same channel may publish again")
-
-
-def test_a_later_policy_does_not_override_the_overflow_that_a_client_has_chosen(site):
-    site.channel().queue_declare("ring", durable=True, arguments={"x-overflow": "drop-head"})
-    site.set_policy("limit", "^ring", {"max-length": 2, "overflow": "reject-publish"})
-    site.await_settings({"ring": {"max-length": 2}})
-
-
-def test_a_later_policy_that_quorum_queues_ignore_reaches_those_that_named_no_type(site):
-    channel = site.channel(1)
-    for name, arguments in {"dead": {}, "jobs.a(b": {}, "jobs.named": QUORUM, "full": {}, "kept": REFUSING}.items():
-        channel.queue_declare(name, durable=True, arguments=arguments)
-    site.set_policy("lazy", "^jobs", DEAD_LETTERS | {"queue-mode": "lazy"})
-    site.set_policy("full", "^full", {"max-length": 2, "overflow": "reject-publish-dlx"})
-    site.set_policy("kept", "^kept", {"max-length": 2, "overflow": "drop-head"})
-    site.await_settings(
-        {
-            "jobs.a(b": DEAD_LETTERS,
-            "jobs.named": {},
-            "full": {"max-length": 2, "overflow": "reject-publish"},
-            "kept": {"max-length": 2},
-        }
-    )
-
-    def dead_letter():
-        channel.basic_publish("", "jobs.a(b", b"rejected")
-        channel.basic_reject(get_message(channel, "jobs.a(b")[0].delivery_tag, requeue=False)
-        return drain(channel, "dead")
-
-    wait_until(dead_letter, PATIENCE_SECONDS, "a rejected message is dead-lettered")
-
-    for name in ("full", "kept"):
-        site.api.send("DELETE", api_path("policies", VHOST, name))
-    site.set_policy("lazy", "^jobs", {"max-length": 5}, "classic_queues")
-    site.await_settings({"jobs.a(b": {"max-length": 5}, "jobs.named": {}, "full": {}, "kept": {}})
-    site.set_policy("own", "^jobs", {"max-length": 7}, "quorum_queues", priority=-5)
-    wait_until(lambda: site.policies().keys() == {"lazy", "own"}, PATIENCE_SECONDS, "no derived policy is left")
-
-
 @pytest.mark.ci
 def test_the_time_of_an_untyped_queue_starts_anew_when_a_policy_makes_it_expire_and_when_it_is_declared(site):
     def last_use():

@@ -1,14 +1,12 @@
-%% Lifts RabbitMQ's default delivery limit wherever nobody has chosen a limit, and gives the untyped queues
-%% (shared/rmqcluster_untyped.erl) the settings of policies that quorum queues ignore. rmqcluster_deliveries_plan.erl
-%% decides which policies that takes; this process watches the vhosts and their policies, and sets them.
+%% Lifts RabbitMQ's default delivery limit wherever nobody has chosen a limit. rmqcluster_deliveries_plan.erl decides
+%% which policies that takes; this process watches the vhosts and their policies, and sets them. It also renews the
+%% policies of shared/rmqcluster_corrections.erl.
 %%
 %% It runs inside the broker because a failing consumer uses up 20 deliveries within a second, and because a copy of a
 %% policy has to follow every change of that policy at once. It runs on the broker of the latest lease holder, and goes
 %% on while there is none. It stores nothing but the policies, so it may be interrupted anywhere.
 -module(rmqcluster_deliveries).
 -export([renew/1]).
-
-answer_ms() -> 1000.
 
 %% Starts the process here, stops it elsewhere, and has it check every vhost. Prefix begins the names of its
 %% operator policies.
@@ -56,25 +54,8 @@ by_vhost(Policies) ->
 
 %% Brings one vhost up to date. After a failure, the next `renew` tries again.
 check(Prefix, VHost) ->
-    try
-        correct_untyped_queues(VHost)
-    catch Class:Reason ->
-        rabbit_vhost:exists(VHost) andalso logger:warning(
-            "rmqcluster: queues in vhost '~ts' may still ignore a policy: ~0tP", [VHost, {Class, Reason}, 20])
-    end,
+    rmqcluster_corrections:renew(VHost),
     element(1, string:to_integer(rabbit_misc:version())) >= 4 andalso lift_limit(Prefix, VHost).
-
-correct_untyped_queues(VHost) ->
-    {Ours, Others} = lists:partition(fun rmqcluster_untyped:is_derived/1, rabbit_policy:list(VHost)),
-    Corrections = [{Correction, element(4, amqqueue:get_name(Q))}
-        || lists:any(fun rmqcluster_untyped:may_differ/1, Others), Q <- untyped_queues(VHost),
-           {_, _} = Correction <- [rmqcluster_untyped:correction(Q, Others)]],
-    Wanted = rmqcluster_deliveries_plan:corrections(rmqcluster_untyped:derived_prefix(), Corrections),
-    [take(policy, VHost, Step) || Step <- rmqcluster_deliveries_plan:steps(lists:map(fun as_map/1, Ours), Wanted)].
-
-untyped_queues(VHost) ->
-    _ = (catch rmqcluster_metadata:catch_up(answer_ms())),  % A queue may just have been created through another member.
-    lists:filter(fun rmqcluster_untyped:is_marked/1, rmqcluster_queue_records:up(VHost)).
 
 lift_limit(Prefix, VHost) ->
     try
@@ -83,12 +64,12 @@ lift_limit(Prefix, VHost) ->
         Sources = [Policy || Policy <- Others, fits_quorum_queues(Policy)],
         Queues = fun() -> [facts(Prefix, Q, Sources) || Q <- rmqcluster_queue_records:up(VHost),
                                                         amqqueue:get_type(Q) =:= rabbit_quorum_queue] end,
-        {Wanted, Spared} = rmqcluster_deliveries_plan:wanted(Prefix, [as_map(Policy) || Policy <- Sources], Queues),
-        case rmqcluster_deliveries_plan:steps([as_map(Policy) || Policy <- Ours], Wanted) of
-            [] -> [take(operator_policy, VHost, {set, Policy})
+        {Wanted, Spared} = rmqcluster_deliveries_plan:wanted(Prefix, rmqcluster_derived:as_maps(Sources), Queues),
+        case rmqcluster_derived:steps(rmqcluster_derived:as_maps(Ours), Wanted) of
+            [] -> [rmqcluster_derived:take(operator_policy, VHost, {set, Policy})
                    || Policy <- lists:sublist(Wanted, 1), has_missed_a_policy(VHost)];
             Steps ->
-                _ = [take(operator_policy, VHost, Step) || Step <- Steps],
+                _ = [rmqcluster_derived:take(operator_policy, VHost, Step) || Step <- Steps],
                 Spared =:= [] orelse logger:warning(
                     "rmqcluster: in vhost '~ts', the delivery limit of these queues is left as it is, because they "
                     "dead-letter at RabbitMQ's default, have none, or match operator policies of equal priority: ~ts",
@@ -104,20 +85,14 @@ is_ours(Prefix, Name) -> is_binary(Name) andalso binary:longest_common_prefix([P
 %% RabbitMQ ignores the whole of a policy that has a key which the queue's type does not support.
 fits_quorum_queues(Policy) ->
     #{unsupported_policies := Unsupported} = rabbit_quorum_queue:capabilities(),
-    #{scope := Scope, definition := Definition} = as_map(Policy),
+    [#{scope := Scope, definition := Definition}] = rmqcluster_derived:as_maps([Policy]),
     lists:member(Scope, [undefined, <<"all">>, <<"queues">>, <<"quorum_queues">>])
         andalso maps:with(Unsupported, Definition) =:= #{}.
-
-as_map(Policy) ->
-    #{name := Name, pattern := Pattern, priority := Priority, 'apply-to' := Scope, definition := Definition} =
-        maps:from_list(Policy),
-    #{name => Name, pattern => Pattern, priority => Priority, scope => Scope,
-      definition => rabbit_data_coercion:to_map(Definition)}.
 
 facts(Prefix, Q, Sources) ->
     Exchange = rmqcluster_queue_records:setting(<<"dead-letter-exchange">>, Q),
     #{name => element(4, amqqueue:get_name(Q)),
-      sources => [as_map(Policy) || Policy <- rabbit_policy:match_all(Q, Sources)],
+      sources => rmqcluster_derived:as_maps(rabbit_policy:match_all(Q, Sources)),
       has_copy => is_ours(Prefix, rabbit_policy:name_op(Q)),
       limit => rmqcluster_queue_records:setting(<<"delivery-limit">>, Q),
       dead_letters => dead_letters(amqqueue:get_vhost(Q), Exchange)}.
@@ -142,13 +117,3 @@ has_missed_a_policy(VHost) ->
     lists:any(fun(Q) -> IsStale(Q, amqqueue:get_policy(Q), Policies)
                             orelse IsStale(Q, amqqueue:get_operator_policy(Q), OperatorPolicies) end,
               rmqcluster_queue_records:up(VHost)).
-
-%% Takes one step of a plan. Kind is `policy` or `operator_policy`.
-take(Kind, VHost, {set, Policy}) ->
-    #{name := Name, pattern := Pattern, priority := Priority, scope := Scope, definition := Keys} = Policy,
-    Set = case Kind of policy -> fun rabbit_policy:set/7; operator_policy -> fun rabbit_policy:set_op/7 end,
-    ok = Set(VHost, Name, Pattern, maps:to_list(Keys), Priority, Scope, <<"rmqcluster">>);
-take(policy, VHost, {delete, #{name := Name}}) ->
-    ok = rabbit_policy:delete(VHost, Name, <<"rmqcluster">>);
-take(operator_policy, VHost, {delete, #{name := Name}}) ->
-    ok = rabbit_policy:delete_op(VHost, Name, <<"rmqcluster">>).

@@ -1,24 +1,24 @@
-%% Decides which operator policies lift the default delivery limit in one vhost, and which policies carry the
-%% corrections of its untyped queues (shared/rmqcluster_untyped.erl). Pure.
+%% Decides which operator policies lift the default delivery limit in one vhost. Pure.
 %%
 %% Only one operator policy applies to a queue. And RabbitMQ ignores a policy for classic queues if it has a delivery
 %% limit, so the key cannot be added to the operator's own. Each of those, a *source*, therefore gets a *copy* for
 %% quorum queues, which outranks it and has the key. A chosen limit still applies, because the lowest one wins.
 %%
-%% A policy is a map of name, pattern, priority, scope and definition. A queue is a map of its name, the sources that
-%% match it (the highest first), has_copy, its limit or `undefined`, and dead_letters.
+%% A policy is a map, as in shared/rmqcluster_derived.erl. A queue is a map of its name, the sources that match it (the
+%% highest first), has_copy, its limit or `undefined`, and dead_letters.
 -module(rmqcluster_deliveries_plan).
--export([wanted/3, corrections/2, steps/2]).
+-export([wanted/3]).
 
 %% Returns our policies, and the names of the queues that they spare. Queues() is called only if a copy is needed.
 wanted(Prefix, Sources, Queues) ->
-    case copied(by_priority(Sources ++ fallback(Sources)), []) of
+    case copied(rmqcluster_derived:by_priority(Sources ++ fallback(Sources)), []) of
         [] -> {[], []};
         Copied ->
             {Spared, Others} = lists:partition(fun is_spared/1, Queues()),
             Names = lists:sort([Name || #{name := Name} <- Spared]),
             Copies = [copy(Prefix, Source, sparing(Pattern, Names)) || #{pattern := Pattern} = Source <- Copied],
-            case Names =:= [] orelse lists:all(fun(#{pattern := Pattern}) -> fits(Pattern) end, Copies) of
+            Fits = fun(#{pattern := Pattern}) -> rmqcluster_derived:fits(Pattern) end,
+            case Names =:= [] orelse lists:all(Fits, Copies) of
                 true -> {Copies, Names};
                 false -> {lists:append([listing(Prefix, Source, Others) || Source <- Copied]), Names}
             end
@@ -53,52 +53,13 @@ copy(Prefix, #{name := Name, priority := Priority, definition := Definition}, Pa
 %% next check.
 listing(Prefix, #{name := Source} = Policy, Queues) ->
     Names = lists:sort([Name || #{name := Name} = Queue <- Queues, source_of(Queue) =:= Source]),
-    Shares = shares(Names, []),
-    [copy(<<Prefix/binary, ".", (integer_to_binary(Number))/binary>>, Policy, only(Share))
+    Shares = rmqcluster_derived:shares(Names),
+    [copy(<<Prefix/binary, ".", (integer_to_binary(Number))/binary>>, Policy, rmqcluster_derived:only(Share))
      || {Number, Share} <- lists:zip(lists:seq(1, length(Shares)), Shares)].
-
-%% Returns policies that name their queues. Corrections has {{Priority, Definition}, QueueName} for each queue. A policy
-%% is named after its content, so that a queue gets its next one before it loses the last.
-corrections(Prefix, Corrections) ->
-    [#{name => iolist_to_binary([Prefix, ".", digest({Priority, lists:sort(maps:to_list(Definition)), Share})]),
-       pattern => only(Share), priority => Priority, scope => <<"quorum_queues">>, definition => Definition}
-     || {Priority, Definition} = Correction <- proplists:get_keys(Corrections),
-        Share <- shares(lists:sort(proplists:get_all_values(Correction, Corrections)), [])].
-
-digest(Term) -> string:lowercase(binary:encode_hex(binary:part(erlang:md5(term_to_binary(Term)), 0, 5))).
 
 source_of(#{sources := [#{name := Name} | _]}) -> Name;
 source_of(#{sources := []}) -> <<>>.
 
-shares([], Share) -> [Share || Share =/= []];
-shares([Name | Names], Share) ->
-    case Share =:= [] orelse fits(only([Name | Share])) of
-        true -> shares(Names, [Name | Share]);
-        false -> [Share | shares([Name | Names], [])]
-    end.
-
-%% RabbitMQ 4.3 refuses a longer pattern.
-fits(Pattern) -> byte_size(Pattern) =< 1024.
-
 sparing(Pattern, []) -> Pattern;
-sparing(Pattern, Names) -> iolist_to_binary(["^(?!", any_of(Names), ")[\\s\\S]*?(?:", Pattern, ")"]).
-
-only(Names) -> iolist_to_binary(["^", any_of(Names)]).
-
-%% The lookahead stands for the very end of a name: `$` would also match before a final line break.
-any_of(Names) ->
-    Escaped = [re:replace(Name, "[][\\\\^$.|?*+(){}]", "\\\\&", [global]) || Name <- Names],
-    ["(?:", lists:join("|", Escaped), ")(?![\\s\\S])"].
-
-%% Returns the steps from the Present policies to the Wanted ones. They are in such an order that no policy comes into
-%% force for a moment, and drops messages, where a higher one is meant to shadow it.
-steps(Present, Wanted) ->
-    Priorities = maps:from_list([{Name, Priority} || #{name := Name, priority := Priority} <- Present]),
-    IsLowered = fun(#{name := Name, priority := Priority}) -> Priority < maps:get(Name, Priorities, Priority) end,
-    {Lowered, Others} = lists:partition(IsLowered, by_priority(Wanted -- Present)),
-    Names = [Name || #{name := Name} <- Wanted],
-    [{set, Policy} || Policy <- Lowered ++ lists:reverse(Others)]
-        ++ [{delete, Policy} || #{name := Name} = Policy <- by_priority(Present), not lists:member(Name, Names)].
-
-by_priority(Policies) ->
-    [Policy || {_, Policy} <- lists:sort([{Priority, Policy} || #{priority := Priority} = Policy <- Policies])].
+sparing(Pattern, Names) ->
+    iolist_to_binary(["^(?!", rmqcluster_derived:any_of(Names), ")[\\s\\S]*?(?:", Pattern, ")"]).

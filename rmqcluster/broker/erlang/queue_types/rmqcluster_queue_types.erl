@@ -10,7 +10,8 @@
 -export([description/0, applies_to/0, init/1, intercept/3]).
 
 -rabbit_boot_step({rmqcluster_queue_types, [{description, "choose the types of queues that name none"},
-    {mfa, {rmqcluster_queue_types, install, []}}, {requires, core_initialized}, {enables, recovery}]}).
+    {mfa, {rmqcluster_queue_types, install, []}}, {requires, [core_initialized, rabbit_policy]},
+    {enables, recovery}]}).
 
 -record('queue.declare', {ticket, queue, passive, durable, exclusive, auto_delete, nowait, arguments}).
 -record('basic.get', {ticket, queue, no_ack}).
@@ -30,6 +31,7 @@ install() ->
 install_adaptations() ->
     true = lists:member({added_to_rabbit_registry, 2}, rabbit_queue_decorator:module_info(exports)),
     ok = rabbit_registry:register(queue_decorator, <<"rmqcluster_decorator">>, rmqcluster_decorator),
+    ok = rabbit_registry:register(runtime_parameter, <<"policy">>, rmqcluster_policy_changes),
     Ranking = [{rmqcluster_priorities, #{}}],
     ok = rabbit_msg_interceptor:remove(Ranking),
     ok = rabbit_msg_interceptor:add(Ranking),

@@ -52,19 +52,28 @@ withdraw_for(Queue) ->
     are_ours(Queue) andalso not suits(rmqcluster_untyped:without_additions(Queue)) andalso begin
         {ok, Stored} = rabbit_amqqueue:lookup(amqqueue:get_name(Queue)),
         CanWait = is_at_least_once(Queue),
-        Patience = case CanWait of true -> short_patience_ms(); false -> patience_ms() end,
-        (await_sent(amqqueue:get_pid(Stored), Patience) =:= sent orelse not CanWait) andalso withdraw(Stored)
+        Patience = case CanWait orelse has_just_waited() of true -> short_patience_ms(); false -> patience_ms() end,
+        Outcome = await_sent(amqqueue:get_pid(Stored), Patience),
+        Outcome =:= held andalso not CanWait andalso put(rmqcluster_dead_letters, erlang:monotonic_time(millisecond)),
+        (Outcome =:= sent orelse not CanWait) andalso withdraw(Stored)
     end.
+
+%% A policy's change asks its queues in turn. While it has waited in vain for one, the others have had that time too.
+has_just_waited() ->
+    GaveUpAt = get(rmqcluster_dead_letters),
+    is_integer(GaveUpAt) andalso erlang:monotonic_time(millisecond) - GaveUpAt < patience_ms().
 
 withdraw(Queue) ->
     rmqcluster_overflow:readmit_publishers(Queue),
     Changed = rabbit_amqqueue:update(amqqueue:get_name(Queue), fun rmqcluster_untyped:without_additions/1),
     Changed =/= not_found andalso rabbit_quorum_queue:policy_changed(Changed).
 
-%% Returns `sent` once this replica holds no dead letter, `held` once their number has stopped falling, or `unknown`.
+%% Returns `sent` once this replica holds no dead letter, `held` once their number has stopped falling or it has been
+%% silent for as long, or `unknown` if it does not run.
 await_sent(Server) -> await_sent(Server, patience_ms()).
 
-await_sent(Server, PatienceMs) -> await_sent(Server, PatienceMs, infinity, 0).
+await_sent(Server, PatienceMs) ->
+    await_sent(Server, PatienceMs, infinity, erlang:monotonic_time(millisecond) + PatienceMs).
 
 await_sent(Server, PatienceMs, Fewest, Until) ->
     Now = erlang:monotonic_time(millisecond),
@@ -73,7 +82,7 @@ await_sent(Server, PatienceMs, Fewest, Until) ->
         {ok, {_, {Count, _}}, _} when Count < Fewest ->
             timer:sleep(poll_ms()),
             await_sent(Server, PatienceMs, Count, Now + PatienceMs);
-        {ok, _, _} when Now < Until -> timer:sleep(poll_ms()), await_sent(Server, PatienceMs, Fewest, Until);
-        {ok, _, _} -> held;
-        _ -> unknown
+        {error, _} -> unknown;
+        _ when Now < Until -> timer:sleep(poll_ms()), await_sent(Server, PatienceMs, Fewest, Until);
+        _ -> held
     end.
