@@ -75,8 +75,9 @@ ALLOWED = [
     ),
     Allowed(
         "quorum_arguments",
-        "An argument that only quorum queues and their consumers have, such as `x-delivery-limit`, is accepted.",
-        symptoms.is_accepted_quorum_argument,
+        "An argument that only quorum queues and their consumers have, such as `x-delivery-limit`, is accepted. "
+        "A declaration that adds one to an existing queue gets 406, instead of being ignored.",
+        symptoms.is_heeded_quorum_argument,
     ),
     Allowed(
         "refusal_code",
@@ -226,6 +227,12 @@ ALLOWED = [
         "deleted_queue",
         "If a queue is deleted during a transaction that has published to it, the commit may fail with 406.",
         causes.is_failed_commit_to_deleted_queue,
+    ),
+    row_of_error(
+        "other_type",
+        "If a queue is deleted and declared again, and is then classic, a channel that has only received from the old "
+        "one may lose its connection with 541 when it uses the new one.",
+        symptoms.is_crash_at_other_type,
     ),
     row_of(
         "requeue_victim",

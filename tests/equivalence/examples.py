@@ -52,6 +52,22 @@ def copies(messages):
     return observation
 
 
+def from_sources(*queues):
+    """The same message has come as a dead letter from each of these queues."""
+    observation = seen(got=["m1.1"] * len(queues))
+    for delivery, queue in zip(observation.deliveries["q1"]["c1"], queues, strict=True):
+        delivery.traits["header x-last-death-queue"] = queue
+    return observation
+
+
+def requeued(messages):
+    """The one in capitals is new. Only `b` has no priority."""
+    observation = seen(got=messages)
+    for delivery in observation.deliveries["q1"]["c1"]:
+        delivery.traits.update(redelivered=delivery.message.islower(), priority=int(delivery.message != "b"))
+    return observation
+
+
 def policy(definition):
     return Policy("p", "q1", definition)
 
@@ -85,6 +101,8 @@ TO_Q1 = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "q1"}
 SOURCE, DEAD = Declare("a1", "q2", TO_Q1), {"header x-last-death-queue": "q2"}
 TO_SOURCE, DIRECT = Publish("a1", "M", "q2", commits=False), Publish("a1", "m", "q1")
 REQUEUE, EXCLUSIVE = Settle("a1", "nack", requeue=True), Consume("b1", "q1", "c2", exclusive=True)
+GET, LIMITED_SOURCE = Get("a1", "q1"), Declare("a1", "q2", TO_Q1 | {"x-max-length": 5})
+WITH_LIMIT = Declare("a1", "q1", {"x-delivery-limit": 5})
 NO_ACK = Consume("a1", "q1", "c1", no_ack=True)
 INVALID = Consume("a1", "q1", "c1", {"x-stream-offset": "first"})
 DROPS_HEAD, PRIORITIES = DROPS | {"overflow": "drop-head"}, {"max-priority": 5}
@@ -225,6 +243,18 @@ CASES = [
     ("dead_letter_order", scene({}, [SOURCE, TO_BOTH], one("m1.1"), one("m1.1", **DEAD))),
     (None, scene({}, [SOURCE, BURST], one("m1.1"), one("m1.1", **DEAD))),
     (None, scene({}, [SOURCE, TO_BOTH], one("m1.1"), one("m1.1", 1, **DEAD))),
+    ("dead_letter_order", scene({}, [BURST], from_sources("q2", "q3"), from_sources("q3", "q2"))),
+    (None, scene({}, [BURST], from_sources("q2", "q3"), from_sources("q2"))),
+    ("other_type", scene(None, [GET, DELETE, DECLARE, GET], seen(), seen(code=541))),
+    (None, scene({}, [GET, DELETE, DECLARE, GET], seen(), seen(code=541))),
+    (None, scene(None, [DELETE, DECLARE, GET, GET], seen(), seen(code=541))),
+    ("dead_letter_order", scene({}, [LIMITED_SOURCE, policy(ROUTE), BURST], seen(0, 1), seen(0, 5))),
+    (None, scene({}, [LIMITED_SOURCE, BURST], seen(0, 1), seen(0, 5))),
+    ("quorum_arguments", scene({}, [DECLARE, WITH_LIMIT], seen(), FAILED)),
+    (None, scene({"delivery-limit": 5}, [WITH_LIMIT, WITH_LIMIT], seen(), FAILED)),
+    (None, scene({}, [DECLARE, DECLARE], seen(), FAILED)),
+    ("requeue_priority", scene(PRIORITIES, [BURST], requeued("aNb"), requeued("baN"))),
+    (None, scene({}, [BURST], requeued("aNb"), requeued("baN"))),
 ]
 
 

@@ -40,8 +40,11 @@ def _priorities(deliveries, default=0, highest=inf):
 
 
 def puts_requeued_first(flow):
-    swap, highest = _first_swap(flow), _highest(flow)
-    return bool(swap) and swap[1].traits["redelivered"] and gt(*_priorities(swap, highest=highest))
+    """The requeued messages may have changed places among themselves too."""
+    swaps = _first_swap(flow), _first_swap(flow, lambda one: one.traits["redelivered"] or one.message)
+    return any(
+        swap[1].traits["redelivered"] and gt(*_priorities(swap, highest=_highest(flow))) for swap in filter(None, swaps)
+    )
 
 
 def drops_requeued_first(flow):
@@ -126,14 +129,16 @@ def _is_committed_with_source(swap, flow):
 
 
 def is_other_copy(difference, flow):
-    """One publication has come both directly and as a dead letter, and each broker delivers another copy here."""
+    """One publication has come from two sources, and each broker delivers another copy here."""
     if difference.aspect != Aspect.TRAIT or not TRAITS_OF_DEATH.fullmatch(difference.subject):
         return False
     pairs = zip(*flow.deliveries, strict=False)
     sources = next(({*map(_source_of, pair)} for pair in pairs if pair[0] is difference.delivery), set())
     step = _step_of(difference.delivery, flow)
-    if not step or len(sources) != 2 or None not in sources:
+    if not step or len(sources) != 2:
         return False
+    if None not in sources:
+        return mixes_dead_letters(flow)
     (source,), targets = sources - {None}, flow.scene.targets(step)
     return flow.name in targets and any(source in flow.scene.downstream(one) for one in targets - {flow.name})
 
@@ -153,8 +158,14 @@ def outlast_closed_consumer(flow):
 
 
 def circles(flow):
-    """Its dead letters come back to it, and push out other messages at its limit, depending on when they do."""
-    return flow.is_limited and flow.exceeds(flow.published) and flow.scene.is_in_cycle(flow.name)
+    """Its dead letters come back to it, and push out other messages at a limit, depending on when they do."""
+    scene = flow.scene
+    classic = [
+        name for name in scene.downstream(flow.name) - scene.queues.keys() if flow.name in scene.downstream(name)
+    ]
+    lengths = [length for name in classic for length in scene.values_of(name, "max-length") if isinstance(length, int)]
+    is_full = flow.exceeds(flow.published) or flow.published > min(lengths, default=inf)
+    return is_full and scene.is_in_cycle(flow.name)
 
 
 def has_reordered_commit(flow):

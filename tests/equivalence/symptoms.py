@@ -3,9 +3,9 @@
 from collections import Counter
 
 from tests.equivalence.observations import ABSENT, Aspect
-from tests.equivalence.steps import Call, Consume, Crowd, Declare, Get, Retry
+from tests.equivalence.steps import Call, Consume, Crowd, Declare, Get, Publish, Retry
 
-ACCESS_REFUSED, RESOURCE_LOCKED, PRECONDITION_FAILED = 403, 405, 406
+ACCESS_REFUSED, RESOURCE_LOCKED, PRECONDITION_FAILED, INTERNAL_ERROR = 403, 405, 406, 541
 SINGLE_CONSUMER = "x-single-active-consumer"
 COUNTS = ("header x-delivery-count", "header x-acquired-count")
 QUORUM_ARGUMENTS = {
@@ -77,13 +77,15 @@ def is_count_of_consumers(difference, scene):
     return difference.alone < difference.ours <= difference.alone + holders
 
 
-def is_accepted_quorum_argument(difference, scene):
-    return (
-        isinstance(scene.step, Declare | Crowd | Consume)
-        and not QUORUM_ARGUMENTS.isdisjoint(scene.step.arguments)
-        and codes_in(scene.alone) == {PRECONDITION_FAILED}
-        and not codes_in(scene.ours)
-    )
+def is_heeded_quorum_argument(difference, scene):
+    """RabbitMQ alone refuses it for a new queue or consumer, and does not compare it with an existing queue."""
+    step, codes = scene.step, (codes_in(scene.alone), codes_in(scene.ours))
+    named = QUORUM_ARGUMENTS & step.arguments.keys() if isinstance(step, Declare | Crowd | Consume) else set()
+    if not named:
+        return False
+    is_repeated = isinstance(step, Declare) and step.queue in scene.queues
+    is_added = is_repeated and any(key.removeprefix("x-") not in scene.queues[step.queue].ours for key in named)
+    return codes == ({PRECONDITION_FAILED}, set()) or (is_added and codes == (set(), {PRECONDITION_FAILED}))
 
 
 def is_other_refusal_of_consumer(difference, scene):
@@ -124,6 +126,20 @@ def is_refused_deletion(difference, scene):
         and codes_in(scene.ours) == {PRECONDITION_FAILED}
         and not codes_in(scene.alone)
     )
+
+
+def is_crash_at_other_type(difference, scene):
+    """A channel keeps its state for a deleted quorum queue, unless that knew it as a publisher or a consumer."""
+    step, receivers = scene.step, Get | Retry | Consume
+    if codes_in(scene.alone) or codes_in(scene.ours) != {INTERNAL_ERROR} or not isinstance(step, receivers | Publish):
+        return False
+    used = scene.targets(step) if isinstance(step, Publish) else {step.queue or scene.last_declared(step.channel)}
+    has_received = False
+    for one in scene.earlier_steps:
+        has_received |= isinstance(one, receivers) and one.channel == step.channel and one.queue in {"", *used}
+        if has_received and one.title == "Queue.Delete" and one.values["queue"] in used - scene.queues.keys():
+            return True
+    return False
 
 
 def is_changed_global_prefetch(difference, scene):

@@ -20,6 +20,12 @@ HELD = f"element(2, ra:local_query(amqqueue:get_pid({QUEUE}), {{rabbit_fifo, que
 REPLICAS = f"[{{element(1, amqqueue:get_pid({QUEUE})), Node}} || Node <- [node() | nodes()]]"
 WORKERS = """length([sys:%s(Worker) || Node <- [node() | nodes()],
     {_, Worker, _, _} <- supervisor:which_children({rabbit_fifo_dlx_sup, Node})])."""
+# Starts a worker for a queue that is gone, as the supervisor does for one that has failed during a deletion.
+WORKER_OF_DELETED_QUEUE = f"""
+    {{ok, _}} = supervisor:start_child(rabbit_fifo_dlx_sup, [rabbit_misc:r(<<"{VHOST}">>, queue, <<"gone">>)]), ok.
+"""
+KILL_WORKERS = """length([exit(Worker, kill) || Node <- [node() | nodes()],
+    {_, Worker, _, _} <- supervisor:which_children({rabbit_fifo_dlx_sup, Node})])."""
 # Acts as if the queue `delay` had decided to expire just before it is used again, once it has a message.
 LATE_DELETION = f"""
     Ask = fun(Query) -> catch element(2, element(2, ra:local_query(amqqueue:get_pid({QUEUE % "delay"}), Query))) end,
@@ -222,3 +228,16 @@ def test_a_queue_that_is_declared_as_it_expires_is_created_anew(adapting_site):
     channel.queue_declare("delay", durable=True, arguments={"x-expires": 1000})
     channel.basic_publish("", "delay", b"kept")
     assert next(channel.consume("delay", inactivity_timeout=PATIENCE_SECONDS))[2] == b"kept"
+
+
+@pytest.mark.ci
+def test_a_worker_that_fails_is_restarted_unless_its_queue_is_gone_and_takes_no_other_with_it(adapting_site):
+    site, channel = adapting_site, adapting_site.channel()
+    site.cluster.ctl(1, "eval", WORKER_OF_DELETED_QUEUE)
+    channel.queue_declare("dead", durable=True)
+    channel.queue_declare("source", durable=True, arguments=TO_DEAD | AT_ONCE)
+    wait_until(lambda: site.cluster.ctl(1, "eval", KILL_WORKERS).strip() == "1", PATIENCE_SECONDS, "one worker is left")
+
+    bodies = publish(channel, "", "source", 3)
+    await_ready(channel, "dead", 3)
+    assert sorted(drain(channel, "dead")) == bodies

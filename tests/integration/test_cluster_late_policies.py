@@ -4,7 +4,7 @@ import pytest
 from pika.exceptions import NackError
 
 from rmqcluster.broker.http import api_path
-from tests.support.clusters.cluster import drain, get_message
+from tests.support.clusters.cluster import await_ready, drain, get_message
 from tests.support.clusters.quorum_site import VHOST
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
@@ -86,3 +86,17 @@ def test_a_later_policy_at_no_moment_drops_what_a_classic_queue_would_keep(adapt
     wait_until(lambda: not any(is_accepted(channel, name) for name in names), PATIENCE_SECONDS, "both are full")
     for name in names:
         assert drain(channel, name)[: len(BODIES)] == BODIES
+
+
+def test_the_dead_letters_of_a_new_limit_do_not_meet_a_limit_that_the_same_change_lifts(adapting_site):
+    site, channel = adapting_site, adapting_site.channel()
+    sources = [f"{letter}.source" for letter in "acxz"]  # RabbitMQ may come to them before `dead`, or after it.
+    for name in ("dead", *sources):
+        channel.queue_declare(name, durable=True)
+    site.set_policy("limit", "^dead", {"max-length": 1})
+    for name in sources:
+        for body in BODIES:
+            channel.basic_publish("", name, body)
+
+    site.set_policy("limit", "source$", DEAD_LETTERS | {"max-length": 1})
+    await_ready(channel, "dead", len(sources) * (len(BODIES) - 1))

@@ -24,7 +24,7 @@ policies(Queue) -> {amqqueue:get_policy(Queue), amqqueue:get_operator_policy(Que
 prepare(Stored, Next) ->
     lists:member(rabbit_policy:get(<<"expires">>, Next), [undefined, rabbit_policy:get(<<"expires">>, Stored)])
         orelse rmqcluster_expiry:postpone_now(Stored),
-    overflow_settings(Stored) =:= overflow_settings(Next) orelse rmqcluster_overflow:readmit_publishers(Stored),
+    overflow_settings(Stored) =:= overflow_settings(Next) orelse rmqcluster_overflow:lift_limits(Stored),
     rmqcluster_dead_letters:withdraw_for(Next).
 
 overflow_settings(Queue) ->

@@ -38,7 +38,8 @@ install_adaptations() ->
     %% With RabbitMQ's default of 32, a queue would send its dead letters several times slower than without confirms.
     application:get_env(rabbit, dead_letter_worker_consumer_prefetch) =:= {ok, 32}
         andalso application:set_env(rabbit, dead_letter_worker_consumer_prefetch, 256),
-    rmqcluster_sweeper:start().
+    rmqcluster_sweeper:start(),
+    rmqcluster_workers:install().
 
 %% Rolling update from 0.19.0: its members ask this before they create a queue.
 has_room() -> rmqcluster_new_queues:has_room(lasting).

@@ -64,7 +64,7 @@ has_just_waited() ->
     is_integer(GaveUpAt) andalso erlang:monotonic_time(millisecond) - GaveUpAt < patience_ms().
 
 withdraw(Queue) ->
-    rmqcluster_overflow:readmit_publishers(Queue),
+    rmqcluster_overflow:lift_limits(Queue),
     Changed = rabbit_amqqueue:update(amqqueue:get_name(Queue), fun rmqcluster_untyped:without_additions/1),
     Changed =/= not_found andalso rabbit_quorum_queue:policy_changed(Changed).
 

@@ -1,7 +1,8 @@
-%% Lets publishers into a quorum queue again when its settings change. Once it has refused a channel's messages, it
-%% goes on doing so until it falls below 80 % of its limit under `reject-publish`. Under `drop-head`, that is never.
+%% Lifts a quorum queue's length limits while its settings change, for two reasons. Once it has refused a channel's
+%% messages, it goes on doing so until it falls below 80 % of its limit under `reject-publish`; under `drop-head`, that
+%% is never. And a policy reaches its queues in turn, so the dead letters of one could meet the old limit of the next.
 -module(rmqcluster_overflow).
--export([refuses/1, readmit_publishers/1]).
+-export([refuses/1, lift_limits/1]).
 
 %% Tells whether this quorum queue would refuse messages if it were full. Its policy comes before its argument.
 refuses(Queue) ->
@@ -9,9 +10,8 @@ refuses(Queue) ->
     Overflow =:= <<"reject-publish">>.
 
 %% Lifts the queue's limits until it is given its next settings. If none come, RabbitMQ's periodic check restores them.
-readmit_publishers(Queue) ->
-    refuses(Queue) andalso rmqcluster_queue_records:has_length_limit(Queue)
-        andalso rabbit_quorum_queue:policy_changed(without_limits(Queue)).
+lift_limits(Queue) ->
+    rmqcluster_queue_records:has_length_limit(Queue) andalso rabbit_quorum_queue:policy_changed(without_limits(Queue)).
 
 without_limits(Queue) ->
     Arguments = without([<<"x-max-length">>, <<"x-max-length-bytes">>], amqqueue:get_arguments(Queue)),
