@@ -20,12 +20,14 @@ HELD = f"element(2, ra:local_query(amqqueue:get_pid({QUEUE}), {{rabbit_fifo, que
 REPLICAS = f"[{{element(1, amqqueue:get_pid({QUEUE})), Node}} || Node <- [node() | nodes()]]"
 WORKERS = """length([sys:%s(Worker) || Node <- [node() | nodes()],
     {_, Worker, _, _} <- supervisor:which_children({rabbit_fifo_dlx_sup, Node})])."""
-# Starts a worker for a queue that is gone, as the supervisor does for one that has failed during a deletion.
+# Starts a worker for a queue that is gone, as after a failure during a deletion. Tells if the supervisor ends.
 WORKER_OF_DELETED_QUEUE = f"""
-    {{ok, _}} = supervisor:start_child(rabbit_fifo_dlx_sup, [rabbit_misc:r(<<"{VHOST}">>, queue, <<"gone">>)]), ok.
+    {{ok, _}} = supervisor:start_child(rabbit_fifo_dlx_sup, [rabbit_misc:r(<<"{VHOST}">>, queue, <<"gone">>)]),
+    lists:any(fun(_) -> timer:sleep(10), whereis(rabbit_fifo_dlx_sup) =:= undefined end, lists:seq(1, 50)).
 """
-KILL_WORKERS = """length([exit(Worker, kill) || Node <- [node() | nodes()],
-    {_, Worker, _, _} <- supervisor:which_children({rabbit_fifo_dlx_sup, Node})])."""
+KILL_WORKER = f"""length([exit(Worker, kill) || Node <- [node() | nodes()],
+    {{_, Worker, _, _}} <- supervisor:which_children({{rabbit_fifo_dlx_sup, Node}}),
+    (catch element(2, sys:get_state(Worker))) =:= amqqueue:get_name({QUEUE % "source"})])."""
 # Acts as if the queue `delay` had decided to expire just before it is used again, once it has a message.
 LATE_DELETION = f"""
     Ask = fun(Query) -> catch element(2, element(2, ra:local_query(amqqueue:get_pid({QUEUE % "delay"}), Query))) end,
@@ -233,10 +235,10 @@ def test_a_queue_that_is_declared_as_it_expires_is_created_anew(adapting_site):
 @pytest.mark.ci
 def test_a_worker_that_fails_is_restarted_unless_its_queue_is_gone_and_takes_no_other_with_it(adapting_site):
     site, channel = adapting_site, adapting_site.channel()
-    site.cluster.ctl(1, "eval", WORKER_OF_DELETED_QUEUE)
+    assert site.cluster.ctl(1, "eval", WORKER_OF_DELETED_QUEUE).strip() == "false"
     channel.queue_declare("dead", durable=True)
     channel.queue_declare("source", durable=True, arguments=TO_DEAD | AT_ONCE)
-    wait_until(lambda: site.cluster.ctl(1, "eval", KILL_WORKERS).strip() == "1", PATIENCE_SECONDS, "one worker is left")
+    wait_until(lambda: int(site.cluster.ctl(1, "eval", KILL_WORKER)), PATIENCE_SECONDS, "its worker is killed")
 
     bodies = publish(channel, "", "source", 3)
     await_ready(channel, "dead", 3)
