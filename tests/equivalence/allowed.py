@@ -184,6 +184,7 @@ ALLOWED = [
         "dead_letter_order",
         "Dead letters may take other places among the messages that reach their next queue at the same time.",
         orders.MIXED_DEAD_LETTERS,
+        orders.MIXED_AT_LIMIT,
         orders.CYCLE,
         orders.OTHER_COPY,
         orders.AFTER_CLOSING,

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from tests.equivalence.observations import Aspect, Consumer, Delivery, Observation
 from tests.equivalence.scene import Queue, Scene
-from tests.equivalence.steps import Call, Consume, Declare, Get, Policy, Publish, Settle
+from tests.equivalence.steps import Call, Close, Consume, Declare, Get, Policy, Publish, Settle
 
 CONSUMER = Consumer("c1", "q1")
 DECLARE, SELECT, COMMIT = Declare("a1", "q1"), Call("a1", "Tx.Select"), Call("a1", "Tx.Commit")
@@ -60,6 +60,13 @@ def from_sources(*queues):
     return observation
 
 
+def from_q2(messages):
+    observation = seen()
+    for message in messages:
+        observation.add_delivery(Delivery(message, Consumer("c2", "q2"), {"redelivered": False}, 1))
+    return observation
+
+
 def requeued(messages):
     """The one in capitals is new. Only `b` has no priority."""
     observation = seen(got=messages)
@@ -102,6 +109,7 @@ SOURCE, DEAD = Declare("a1", "q2", TO_Q1), {"header x-last-death-queue": "q2"}
 TO_SOURCE, DIRECT = Publish("a1", "M", "q2", commits=False), Publish("a1", "m", "q1")
 REQUEUE, EXCLUSIVE = Settle("a1", "nack", requeue=True), Consume("b1", "q1", "c2", exclusive=True)
 GET, LIMITED_SOURCE = Get("a1", "q1"), Declare("a1", "q2", TO_Q1 | {"x-max-length": 5})
+LIMITED_TARGET = Declare("a1", "q2", {"x-max-length": 5})
 WITH_LIMIT = Declare("a1", "q1", {"x-delivery-limit": 5})
 NO_ACK = Consume("a1", "q1", "c1", no_ack=True)
 INVALID = Consume("a1", "q1", "c1", {"x-stream-offset": "first"})
@@ -250,6 +258,14 @@ CASES = [
     (None, scene(None, [DELETE, DECLARE, GET, GET], seen(), seen(code=541))),
     ("dead_letter_order", scene({}, [LIMITED_SOURCE, policy(ROUTE), BURST], seen(0, 1), seen(0, 5))),
     (None, scene({}, [LIMITED_SOURCE, BURST], seen(0, 1), seen(0, 5))),
+    ("dead_letter_order", scene(DROPS, [LIMITED_TARGET, policy(ROUTE), TO_BOTH], from_q2("a"), from_q2("b"))),
+    (None, scene(DROPS, [LIMITED_TARGET, policy(ROUTE), TO_BOTH], from_q2("ab"), from_q2("b"))),
+    (None, scene(DROPS, [LIMITED_TARGET, policy(ROUTE), BURST], from_q2("a"), from_q2("b"))),
+    (None, scene(DROPS, [policy(ROUTE), TO_BOTH], from_q2("a"), from_q2("b"))),
+    ("commit_order", scene(ZERO_TTL, [SELECT, UNCOMMITTED, REQUEUE, COMMIT, ACK], seen(got="a"), seen(got="b"))),
+    (None, scene({}, [SELECT, UNCOMMITTED, REQUEUE, COMMIT, ACK], seen(got="a"), seen(got="b"))),
+    ("dead_letter_order", scene({}, [Close("a1")], seen(3, got="a", traits=DEAD), seen(3))),
+    (None, scene({}, [ACK], seen(3, got="a", traits=DEAD), seen(3))),
     ("quorum_arguments", scene({}, [DECLARE, WITH_LIMIT], seen(), FAILED)),
     (None, scene({"delivery-limit": 5}, [WITH_LIMIT, WITH_LIMIT], seen(), FAILED)),
     (None, scene({}, [DECLARE, DECLARE], seen(), FAILED)),

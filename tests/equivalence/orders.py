@@ -16,7 +16,9 @@ from tests.equivalence.flows import (
     step_name,
 )
 from tests.equivalence.observations import Aspect
+from tests.equivalence.scene import LIMITS
 from tests.equivalence.steps import (
+    Close,
     Consume,
     Crowd,
     Declare,
@@ -144,9 +146,10 @@ def is_other_copy(difference, flow):
 
 
 def come_after_closing(flow):
-    """A commit has closed its channel on both brokers, and its dead letters reach that channel only on one."""
+    """A channel is closed on both brokers, and the dead letters of its last step reach it only on one."""
     alone, ours = flow.deliveries
-    is_closed = is_commit(flow.scene) and codes_in(flow.scene.alone) == codes_in(flow.scene.ours) != set()
+    has_failed = is_commit(flow.scene) and codes_in(flow.scene.alone) == codes_in(flow.scene.ours) != set()
+    is_closed = has_failed or isinstance(flow.scene.step, Close)
     return is_closed and flow.ready[0] == flow.ready[1] and all(map(_source_of, alone + ours))
 
 
@@ -168,16 +171,31 @@ def circles(flow):
     return is_full and scene.is_in_cycle(flow.name)
 
 
+def _full_receivers(flow):
+    """Returns the queues with a limit that get some publications both directly and as this queue's dead letters."""
+    scene = flow.scene
+    return {
+        name
+        for name in scene.downstream(flow.name) - {flow.name}
+        if flow.drops and any(scene.values_of(name, key) for key in LIMITS)
+        if any({name, flow.name} <= scene.targets(step) for step in flow.publications)
+    }
+
+
+def is_other_survivor(difference, flow):
+    return difference.subject in _full_receivers(flow) and is_other_message(difference, flow)
+
+
+def messages_of_full_receivers(flow):
+    return [step for name in _full_receivers(flow) for step in flow.scene.publications_for(name)]
+
+
 def has_reordered_commit(flow):
     """An earlier commit has left as many messages on both brokers, but others, or in another order."""
-    return (
-        flow.is_limited
-        and flow.exceeds(flow.published)
-        and any(
-            any(isinstance(one, Settle) and one.how != "ack" for one in steps)
-            and any(one in steps for one in flow.publications)
-            for steps in commits_of(flow.scene)
-        )
+    return (flow.exceeds(flow.published) or flow.shortest_ttl == 0) and any(
+        any(isinstance(one, Settle) and one.how != "ack" for one in steps)
+        and any(one in steps for one in flow.publications)
+        for steps in commits_of(flow.scene)
     )
 
 
@@ -204,6 +222,7 @@ def is_own_delivery(difference, flow):
 REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
 SHARED_PRIORITY = Cause(shares_priorities, is_own_delivery, all_if_dropping)
 MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
+MIXED_AT_LIMIT = Cause(_full_receivers, is_other_survivor, messages_of_full_receivers)
 AFTER_CLOSING = Cause(come_after_closing, is_own_delivery)
 CYCLE = Cause(circles, is_content, all_at_a_limit)
 REORDERED_COMMIT = Cause(has_reordered_commit, is_other_message, all_at_a_limit)
