@@ -84,7 +84,7 @@ def is_heeded_quorum_argument(difference, scene):
     if not named:
         return False
     is_repeated = isinstance(step, Declare) and step.queue in scene.queues
-    is_added = is_repeated and any(key.removeprefix("x-") not in scene.queues[step.queue].ours for key in named)
+    is_added = is_repeated and not all(scene.was_declared_with(step.queue, key) for key in named)
     return codes == ({PRECONDITION_FAILED}, set()) or (is_added and codes == (set(), {PRECONDITION_FAILED}))
 
 
