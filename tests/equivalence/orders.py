@@ -42,11 +42,15 @@ def _priorities(deliveries, default=0, highest=inf):
 
 
 def puts_requeued_first(flow):
-    """The requeued messages may have changed places among themselves too."""
-    swaps = _first_swap(flow), _first_swap(flow, lambda one: one.traits["redelivered"] or one.message)
-    return any(
-        swap[1].traits["redelivered"] and gt(*_priorities(swap, highest=_highest(flow))) for swap in filter(None, swaps)
-    )
+    """The requeued messages may have changed places among themselves too, so that an urgent one takes the place."""
+    swap, highest = _first_swap(flow), _highest(flow)
+    if swap and swap[1].traits["redelivered"] and gt(*_priorities(swap, highest=highest)):
+        return True
+    swap, alone = _first_swap(flow, lambda one: one.traits["redelivered"] or one.message), flow.deliveries[0]
+    if not swap or swap[0].traits["redelivered"] or not swap[1].traits["redelivered"]:
+        return False
+    passed = [one for one in alone[alone.index(swap[0]) :] if one.traits["redelivered"]]
+    return bool(passed) and all(gt(*_priorities((swap[0], one), highest=highest)) for one in passed)
 
 
 def drops_requeued_first(flow):
