@@ -14,12 +14,13 @@ from rmqcluster.backups.reading.connection import Brokers
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.erlang.modules import Modules
-from rmqcluster.cluster.core.points import POINTS_PARAMETER, RENEW_SECONDS, PointsRecord
+from rmqcluster.cluster.core.points import POINTS_PARAMETER, RENEW_SECONDS, REQUEST_PARAMETER, PointsRecord
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 
 _RECORD = Modules("rmqcluster_service_record")
 _HAS_MAJORITY = _RECORD.call("has_majority")
+_REQUEST = Modules("rmqcluster_point_request")
 _NO_BROKER = "no member is known"
 
 
@@ -58,6 +59,11 @@ class BrokerAccess:
     def needed_stamps(self) -> Collection[float]:
         """Return the Unix times of the points that restores need. This works while the connection is busy."""
         return needed_stamps(Inventory({"global_parameters": self._global_parameters()}, {})).values()
+
+    def point_request(self, known: str = "", seconds: float = 0) -> str:
+        """Return the token of the last request for a point, or "". Wait so long for one that is not `known`."""
+        expression = _REQUEST.call("await", as_json(REQUEST_PARAMETER), as_json(known), round(1000 * seconds))
+        return str(self.brokers().evaluate(expression, seconds + RENEW_SECONDS / 4))
 
     def swap(self, expected: str, record: PointsRecord) -> PointsRecord | None:
         """Replace the record through the connection. See `turn.Swap`."""

@@ -1,4 +1,4 @@
-"""The service's loop: stand by, or make a point at each interval and record the outcome. No error ends it."""
+"""The service's loop: stand by, or make a point at each interval or request, and record the outcome. No error ends it."""
 
 import logging
 import threading
@@ -15,7 +15,7 @@ from rmqcluster.backups.storing.points.bound import PointTooLarge
 from rmqcluster.backups.storing.points.objects import Damaged, ForeignRepository, NewerPointFormat
 from rmqcluster.backups.storing.points.upload import PointOvertaken
 from rmqcluster.base.amounts import quantity, size_in_words
-from rmqcluster.cluster.core.points import RENEW_SECONDS, GapKind, LastPoint, Obstacle, ObstacleKind
+from rmqcluster.cluster.core.points import RENEW_SECONDS, GapKind, LastPoint, Obstacle, ObstacleKind, PointAnswer
 from rmqcluster.cluster.status.backups import gap_words, obstacle_words
 from rmqcluster.destinations.storage import StorageFailed
 from rmqcluster.errors import RmqclusterError
@@ -33,7 +33,7 @@ log = logging.getLogger("backup")
 
 
 class BackupService:
-    """One instance. Call `step` again after the seconds that it returns, and `close` in the end."""
+    """One instance. Call `step`, `rest` for the seconds that it returns, and so on. Call `close` in the end."""
 
     def __init__(
         self,
@@ -50,6 +50,7 @@ class BackupService:
         self._monotonic = monotonic
         self._maker: PointMaker | None = None
         self._due_at = 0.0
+        self._seen_token = ""
         self._failing_since: float | None = None
         self._failed_expiries = 0
         self._last_said: dict[str, str] = {}  # by topic, so that a lasting state is logged once
@@ -59,9 +60,11 @@ class BackupService:
         try:
             if self._turn.record is None and not self._takes_over():
                 return POLL_SECONDS
-            if self._monotonic() >= self._due_at:
+            token = self._seen_token = self._access.point_request()
+            is_requested = token not in ("", self._answered())
+            if is_requested or self._monotonic() >= self._due_at:
                 with self._renewing():
-                    self._attempt()
+                    self._attempt(token if is_requested else "")
             self._turn.renew(self._access.swap)
         except TurnLost as error:
             self._say("role", f"standing by: {error}")
@@ -74,6 +77,17 @@ class BackupService:
             return RETRY_SECONDS
         self._last_said.pop("brokers", None)
         return max(0.0, min(self._due_at - self._monotonic(), RENEW_SECONDS))
+
+    def rest(self, seconds: float) -> None:
+        """Wait so long, or until a point is requested."""
+        until = self._monotonic() + seconds
+        if self._turn.record is not None and "brokers" not in self._last_said:
+            try:
+                if self._access.point_request(self._seen_token, seconds) != self._seen_token:
+                    return
+            except RmqclusterError:  # The next step reports it, if it lasts.
+                self._access.disconnect()
+        threading.Event().wait(until - self._monotonic())
 
     def close(self) -> None:
         """End the Erlang VM and the connection to the destination, and forget what was read."""
@@ -93,20 +107,33 @@ class BackupService:
         self._failing_since = None
         return True
 
-    def _attempt(self) -> None:
-        """Make a point and expire others. Note the outcome in the record, and set the time of the next attempt."""
+    def _answered(self) -> str:
+        answer = self._turn.own_record().answer
+        return answer.token if answer else ""
+
+    def _attempt(self, token: str) -> None:
+        """Make a point and expire others. Note the outcome in the record, and set the time of the next attempt.
+
+        `token` is that of the request which this answers, or "".
+        """
         began = self._monotonic()
         pause = self._settings.every_seconds
         failing_since, self._failing_since = self._failing_since, None
-        self._turn.note(is_yielding=False)  # A long attempt that gets ahead must keep its turn.
+        self._turn.note(is_yielding=False, read_messages=0)  # A long attempt that gets ahead must keep its turn.
         try:
             self._maker = self._maker or self._new_maker()
-            made = self._maker.make(lambda: self._turn.renew(self._access.swap), self._turn.own_record())
+            made = self._maker.make(
+                lambda: self._turn.renew(self._access.swap),
+                self._turn.own_record(),
+                lambda messages: self._turn.note(read_messages=messages),
+            )
             self._note(made, self._monotonic() - began)
+            answer = PointAnswer(token, made.summary.number, lacking=made.lacking)
         except TurnLost:
             raise
         except Exception as error:
             obstacle = obstacle_of(error)
+            answer = PointAnswer(token, obstacle=obstacle)
             if self._say("obstacle", f"no point was made: {obstacle_words(obstacle)}") and _is_fault(obstacle):
                 log.exception("please report this")
             self._turn.note(obstacle=obstacle)
@@ -118,6 +145,8 @@ class BackupService:
             # A destination that fills up may cost a whole backlog's upload each time.
             is_costly = obstacle.kind == ObstacleKind.DESTINATION and not isinstance(error, PointTooLarge)
             pause = min(pause, 6 * RETRY_SECONDS if is_costly else RETRY_SECONDS)
+        if token:
+            self._turn.note(answer=answer)
         self._expire()
         self._due_at = max(began + pause, self._monotonic() + REST_SECONDS)
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from rmqcluster import __version__
-from rmqcluster.backups.deciding import rules, succession
+from rmqcluster.backups.deciding import point_requests, rules, succession
 from rmqcluster.backups.message_saving import PROPERTIES_BYTES, schedulers_queues
 from rmqcluster.backups.model.batches import READABLE_TYPES, Omission
 from rmqcluster.backups.model.contents import Inventory, QueueName
@@ -49,6 +49,7 @@ class Made:
     summary: PointSummary
     new_pins: Sequence[Pin]
     used_takeover: str
+    lacking: tuple[str, ...] | None  # see `PointAnswer`
 
 
 class PointMaker:
@@ -68,10 +69,10 @@ class PointMaker:
     def close(self) -> None:
         self._storage.close()
 
-    def make(self, confirm_turn: Callable[[], None], said: PointsRecord) -> Made:
+    def make(self, confirm_turn: Callable[[], None], said: PointsRecord, progress: Callable[[int], None]) -> Made:
         """Add a point. `confirm_turn` is called before the first write and before the last.
 
-        `said` is what the service has told the cluster so far.
+        `said` is what the service has told the cluster so far. `progress` gets the number of messages read.
         """
         self._may_expire = False
         self._used_takeover = said.used_takeover
@@ -88,7 +89,7 @@ class PointMaker:
         estimates = self._estimates(brokers, before.inventory)
         draft = self._writer.begin(listing)
         try:
-            contents, held = self._read(brokers, draft, before, listing.points, draft.too_large(estimates))
+            contents, held = self._read(brokers, draft, before, listing.points, draft.too_large(estimates), progress)
             known = known_losses(brokers.evaluate)
             repository, previous = self._writer.repository, draft.previous.queues if draft.previous else ()
             record, pins = protection.settle_losses(repository, listing, contents, previous, known or ())
@@ -102,7 +103,8 @@ class PointMaker:
             self._may_expire = False
             raise
         takeover = succession.takeover(before.inventory)
-        return Made(summary, pins, takeover.token if takeover else said.used_takeover)
+        lacking = point_requests.lacking((queue.saved for queue in held), {queue.key for queue in contents.queues})
+        return Made(summary, pins, takeover.token if takeover else said.used_takeover, lacking)
 
     def expire(self) -> Expired | None:
         """Remove what has expired. Does nothing unless the last `make` has found that the points are this cluster's."""
@@ -127,12 +129,13 @@ class PointMaker:
         before: Exported,
         points: Sequence[PointSummary],
         too_large: set[QueueName],
+        progress: Callable[[int], None],
     ) -> tuple[PointContents, list[HeldQueue]]:
         """Return the point's contents, and all queues that the cut has found, including any that the point drops."""
         omissions = dict.fromkeys(too_large, Omission.NOT_CHOSEN)
         omissions |= dict.fromkeys(schedulers_queues(before.inventory), Omission.TASKS)
         at = datetime.now(UTC)
-        held = cut(brokers, draft.held_queues(), draft.store, lambda key: omissions.get(key) or _of_helper(key))
+        held = cut(brokers, draft.held_queues(), draft.store, lambda key: omissions.get(key) or _of_helper(key), progress)
         held = [queue for queue in held if not _of_helper(queue.key)]
         after = self._definitions.read(self._access.session, brokers)
         self._require_leave(after.inventory, points)

@@ -60,6 +60,7 @@ def planned(row: Mapping[str, Any]) -> Entry:
     return {
         "vhost": row["vhost"],
         "name": row["name"],
+        "type": row.get("type"),
         "ready": row.get("messages_ready", row.get("messages")),
         "outcome": LEFT_ALONE if row.get("type") == "stream" else PLANNED,
         "error": None,

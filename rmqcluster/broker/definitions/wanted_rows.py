@@ -22,7 +22,7 @@ from rmqcluster.broker.definitions.reading import Definitions
 from rmqcluster.broker.definitions.rows import Row
 from rmqcluster.broker.definitions.translation import OLDEST
 from rmqcluster.broker.definitions.translation_policies import PolicyTranslation, QueuePolicy
-from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER, POINTS_PARAMETER
+from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER, POINTS_PARAMETER, REQUEST_PARAMETER
 from rmqcluster.cluster.core.queues.helpers import JOURNAL
 from rmqcluster.cluster.core.versions import is_older
 
@@ -34,6 +34,7 @@ CLUSTER_NAME = "cluster_name"  # the global parameter after which federation nam
 _OF_THE_CLUSTER = (
     *(PARAMETER, "rmqcluster_backup", "rmqcluster_restore", "rmqcluster_restoring", POINTS_PARAMETER, JOURNAL),
     *(PASSWORDS_PARAMETER, "rmqcluster_needed_backups", "internal_cluster_id", "imported_definition_hash_value"),
+    REQUEST_PARAMETER,
 )
 # For each kind in the list "made" of the cluster's record: its section, and the field that has its name.
 _MADE = {"account": ("users", "name"), "permission": ("permissions", "user"), "queue": ("queues", "name")}

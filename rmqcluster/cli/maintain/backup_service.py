@@ -3,7 +3,6 @@
 import os
 import secrets
 import signal
-import threading
 from contextlib import closing, suppress
 from functools import partial
 
@@ -70,7 +69,7 @@ def _run(service: BackupService) -> None:
         while is_running:
             seconds = service.step()
             _reap_orphans()
-            threading.Event().wait(seconds if is_running else 0)
+            service.rest(seconds if is_running else 0)
 
 
 def _reap_orphans() -> None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum, auto
 
 POINTS_PARAMETER = "rmqcluster_points"
+REQUEST_PARAMETER = f"{POINTS_PARAMETER}_request"  # see `backups/deciding/point_requests.py`
 PASSWORDS_PARAMETER = "rmqcluster_next_passwords"  # see `backups/storing/next_passwords.py`
 # Whoever removes the service imports these definitions afterwards. Otherwise `status` would report it as dead.
 SERVICE_REMOVED = {"global_parameters": [{"name": POINTS_PARAMETER, "value": ""}]}
@@ -80,6 +81,16 @@ class Obstacle:
 
 
 @dataclass(frozen=True, slots=True)
+class PointAnswer:
+    """The outcome of the first attempt that began after a command's request for a point."""
+
+    token: str  # the request's
+    number: int | None = None  # the point's, if one was made
+    obstacle: Obstacle | None = None  # otherwise
+    lacking: tuple[str, ...] | None = None  # a digest for each queue that is a gap; None if that is unknown
+
+
+@dataclass(frozen=True, slots=True)
 class PointsRecord:
     """What the working instance of the backup service has last said."""
 
@@ -92,6 +103,8 @@ class PointsRecord:
     complete_at: float | None = None  # the time of the newest point that has only lasting gaps
     messages_at: float | None = None  # that of the newest one with the messages of all quorum queues and streams
     obstacle: Obstacle | None = None
+    answer: PointAnswer | None = None  # to the last request
+    read_messages: int | None = None  # by the present or last attempt; None if the service takes no requests
     is_cramped: bool = False  # the bound of the local volume has removed points before their time
     is_yielding: bool = False  # it keeps failing at the destination, which may be the fault of its own host
     expiry_failure: str = ""  # why old points could not be removed, several times in a row

@@ -29,7 +29,7 @@ from rmqcluster.cluster.core.model import (
     View,
 )
 from rmqcluster.cluster.core.operations import Operation, OperationKind
-from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointsRecord
+from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointAnswer, PointsRecord
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import AtRisk, MemberCount, OnlyCopies, SingleCopies
@@ -232,6 +232,8 @@ progress_list = each(
     )
 )
 _gap = record(Gap, {word: "kind", remark: "detail", amount: "queues messages"}, {amount: "uncounted"})
+_obstacle = record(Obstacle, {word: "kind", remark: "detail"})
+_answer = record(PointAnswer, {word: "token"}, {number: "number", _obstacle: "obstacle", _short_texts: "lacking"})
 points = record(
     PointsRecord,
     {word: "host instance", seconds: "every_seconds renewed_at since"},
@@ -241,7 +243,9 @@ points = record(
             {number: "number", seconds: "at", remark: "place", flag: "is_local", each(_gap, REMARKS_LIMIT): "gaps"},
         ): "last",
         seconds: "complete_at messages_at lost_warning_seconds",
-        record(Obstacle, {word: "kind", remark: "detail"}): "obstacle",
+        _obstacle: "obstacle",
+        _answer: "answer",
+        number: "read_messages",
         flag: "is_cramped is_yielding",
         remark: "expiry_failure used_takeover",
         amount: "lost_points",

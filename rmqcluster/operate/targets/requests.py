@@ -32,13 +32,14 @@ from rmqcluster.deploy.relocation.transfer import MoveRequest
 from rmqcluster.deploy.swarm import draining_tasks
 from rmqcluster.deploy.swarm.draining_tasks import DrainingTasksRequest
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError
-from rmqcluster.operate import command_reports, contents, framing
+from rmqcluster.operate import command_reports, contents, framing, purge_point
 from rmqcluster.operate.command_reports import CommandReport
 from rmqcluster.operate.messages import requests as messages
 from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.migration import requests as migration
 from rmqcluster.operate.migration.run import MigrationRequest
+from rmqcluster.operate.purge_point import PurgePointRequest
 
 NO_OPERATOR = LocalOperator(lambda _: None)  # for a request that has no file and reports no progress
 Answer = dict[str, Any]
@@ -65,6 +66,7 @@ Request = (
     | ContentsRequest
     | MessageRequest
     | MigrationRequest
+    | PurgePointRequest
     | PurgeRequest
     | RehearsalRequest
 )
@@ -108,6 +110,12 @@ def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answe
     return purge.summary(entries)
 
 
+def _purge_point(session: Session, request: PurgePointRequest, operator: Operator) -> Answer:
+    admin = administrator(session)
+    entries = purge.plan(admin, request.queues, request.vhost)
+    return purge_point.protect(admin, entries, operator.progress, only_plan=request.only_plan)
+
+
 def _rehearsal(session: Session, request: RehearsalRequest, operator: Operator) -> Answer:
     from rmqcluster.backups.restoring import (
         rehearsal_request,  # It loads all of the restore, which no other request needs.
@@ -131,6 +139,7 @@ _KINDS: Mapping[type, _RequestKind] = {
     MessageRequest: _RequestKind("messages", messages.answer),
     MigrationRequest: _RequestKind("migration", _migration),
     MoveRequest: _RequestKind(MoveRequest.KIND, _move),
+    PurgePointRequest: _RequestKind("point before a purge", _purge_point),
     PurgeRequest: _RequestKind("purge", _purge),
     RehearsalRequest: _RequestKind("rehearsal", _rehearsal),
 }

@@ -37,6 +37,7 @@ class World:
         self.exchanges = []
         self.losses = []
         self.text = ""
+        self.request = ""
         self.is_reachable = True
         self.database = lambda: None
         self.during_cut = lambda: None
@@ -101,7 +102,8 @@ class World:
         self.exports += 1
         return {"definitions": self.definitions(), "queues": [], "is_exact": True}
 
-    def _cut(self, _brokers, previous, store, omit):
+    def _cut(self, _brokers, previous, store, omit, progress):
+        progress(sum(filter(None, self.queues.values())))
         self.during_cut()
         held = []
         for name, count in sorted(self.queues.items()):
@@ -143,6 +145,10 @@ class Access:
 
     def disconnect(self):
         pass
+
+    def point_request(self):
+        self.brokers()
+        return self._world.request
 
     def read_record(self):
         self.brokers()

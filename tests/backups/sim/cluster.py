@@ -37,6 +37,7 @@ class Cluster:
         self.rows: dict[str, list[dict]] = {"users": [{"name": "admin", "tags": []}], "vhosts": [{"name": "/"}]}
         self.parameters: dict[str, object] = {"rmqcluster": {"cluster_id": name}}
         self.points_record = ""
+        self.point_request = ""
         self.classic_messages: int | None = 0  # of the queue CLASSIC; None while its member is dead
         self.is_reachable = True
         self.skew_seconds = 0.0

@@ -149,6 +149,9 @@ class Access(access.BrokerAccess):
         text = self._process.brokers.reached("read the record").points_record
         return text, parsed_record(text)
 
+    def point_request(self):
+        return self._process.brokers.reached("read the request").point_request
+
     def swap(self, expected, record):
         cluster = self._process.brokers.reached("swap")
         if cluster.points_record == expected or f'"{record.instance}"' in cluster.points_record:

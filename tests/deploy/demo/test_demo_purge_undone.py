@@ -80,6 +80,20 @@ def test_a_restore_point_undoes_a_purge_and_a_deletion(demo):
 
 
 @pytest.mark.usefixtures("orders")
+def test_our_own_purge_loses_nothing_that_came_after_the_last_regular_point(demo, monkeypatch):
+    monkeypatch.setitem(demo.environment, "BACKUP_EVERY_SECONDS", "3600")
+    demo.run("--demo", "up", "--yes")
+    await_point(demo, len(ORDERS))
+    publish(demo, NEW)
+
+    assert "was made first" in demo.run("--demo", "purge", "orders", "--yes")
+
+    assert consume_all(demo) == []
+    assert "may have been consumed" not in demo.run(*UNDO)
+    assert consume_all(demo) == ORDERS + NEW
+
+
+@pytest.mark.usefixtures("orders")
 def test_rotation_keeps_the_encrypted_file_from_before_a_purge(demo):
     directory, key = demo.top / "backups", ("--key", str(demo.directory / "backup.key"))
     nightly = ("--demo", "backup", str(directory), "--keep", "1", *key)

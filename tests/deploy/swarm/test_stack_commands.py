@@ -14,6 +14,7 @@ from rmqcluster.cli.swarm.opening import place
 from rmqcluster.deploy.swarm.deploy import acts
 from rmqcluster.deploy.swarm.project import directory, environment
 from rmqcluster.operate.targets.choice import TheStack
+from rmqcluster.operate.purge_point import PurgePointRequest, without_point
 from rmqcluster.operate.targets.requests import PurgeRequest
 from rmqcluster.operate.targets.stack import StackTarget
 from tests.deploy.swarm.stack_places import made
@@ -91,8 +92,10 @@ def test_a_purge_of_every_queue_needs_its_option_shows_the_counts_and_asks(
     rows = [{"name": "orders", "messages": 1200}, {"name": "down"}, {"name": "log", "messages": 9, "type": "stream"}]
     asked = []
 
-    def ask(_: StackTarget, request: PurgeRequest) -> dict[str, Any]:
+    def ask(_: StackTarget, request: object, _operator: object = None) -> dict[str, Any]:
         asked.append(request)
+        if isinstance(request, PurgePointRequest):
+            return without_point("there is no service")
         return purge.summary([purge.planned({"vhost": "/", **row}) for row in rows])
 
     monkeypatch.setattr(StackTarget, "ask", ask)
@@ -101,7 +104,7 @@ def test_a_purge_of_every_queue_needs_its_option_shows_the_counts_and_asks(
 
     code, _, err = run("purge", "--all", **deployed.environment)
 
-    assert (code, asked, deployed.changes) == (1, [PurgeRequest(only_plan=True)], [])
+    assert (code, asked, deployed.changes) == (1, [PurgeRequest(True), PurgePointRequest(True)], [])
     assert "orders: would be purged (1200 ready)" in err
     assert "2 queues (1,200 ready, and 1 queue not counted)" in err
     assert "stopped: nothing further was done" in err

@@ -59,7 +59,8 @@ exclusive_queues() ->
 %% Checksums
 %%
 %% They cost a small fraction of an export, and can be compared only with others from the same broker. The global
-%% parameter Ignored does not count: it is the backup service's record, which changes several times a minute.
+%% parameters that begin with Ignored do not count: they are the backup service's record, which changes several times a
+%% minute, and the request for a point.
 
 %% Returns a checksum of everything that `encoded` reads. It also changes with what that leaves out, such as exclusive
 %% queues and the leaders of queues.
@@ -85,6 +86,7 @@ backed_up(Queue) ->
      amqqueue:get_arguments(Queue), Replicas}.
 
 checksum(Routing, Ignored) ->
-    Global = [Parameter || {Name, _} = Parameter <- rmqcluster_parameters:all(), Name =/= Ignored],
+    Global = [Parameter || {Name, _} = Parameter <- rmqcluster_parameters:all(),
+        binary:longest_common_prefix([Name, Ignored]) < byte_size(Ignored)],
     Everything = [Routing, rabbit_runtime_parameters:list(), Global, sections_of_rabbitmq()],
     base64:encode(erlang:md5(term_to_binary(Everything))).

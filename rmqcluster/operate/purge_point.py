@@ -1,0 +1,80 @@
+"""Has a restore point made before a purge, and says what a restore could not bring back."""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum, auto
+from typing import Any
+
+from rmqcluster.backups import point_now
+from rmqcluster.backups.deciding.point_requests import lacks
+from rmqcluster.base.commands import Command
+from rmqcluster.base.text import listed, printable
+from rmqcluster.broker.admin.purge import PLANNED, Entry
+from rmqcluster.broker.http import ManagementClient
+from rmqcluster.cluster.core.points import PointAnswer
+from rmqcluster.errors import RmqclusterError
+
+NAMES_SHOWN = 5
+
+
+@dataclass(frozen=True, slots=True)
+class PurgePointRequest:
+    """A request for a point before the `PurgeRequest` with these fields. The answer is that of `protect`."""
+
+    only_plan: bool = False
+    queues: Sequence[str] = ()
+    vhost: str | None = None
+
+
+class Unsaved(StrEnum):
+    """Why purged messages may be in no point. The values are printed with `--json`."""
+
+    TYPE = auto()  # No point can have a classic queue's messages.
+    NO_POINT = auto()
+    GAP = auto()  # The point has been made, and lacks the queue.
+
+
+def protect(
+    admin: ManagementClient, entries: list[Entry], waiting: Callable[[int], None], *, only_plan: bool
+) -> dict[str, Any]:
+    """Have a point made for this plan of a purge, unless it could have none of the messages.
+
+    The answer has the number of that "point" or None, whether one "is_due" after a plan, and the "warnings". Each of
+    those has a "kind" of `Unsaved`, and a "text".
+    """
+    purged = [entry for entry in entries if entry["outcome"] == PLANNED]
+    readable = [entry for entry in purged if entry["type"] == "quorum"]
+    warnings = []
+    if others := [entry for entry in purged if entry["type"] != "quorum"]:
+        text = f"restore points never have the messages of classic queues: {_names(others)}"
+        warnings.append(_warning(Unsaved.TYPE, text))
+    try:
+        if readable and not only_plan:
+            answer = point_now.make_point(admin, waiting)
+            return {"point": answer.number, "is_due": False, "warnings": [*warnings, *_gaps(answer, readable)]}
+        if readable:
+            point_now.require_service(admin)
+    except RmqclusterError as error:
+        return without_point(error, warnings)
+    return {"point": None, "is_due": bool(readable), "warnings": warnings}
+
+
+def without_point(reason: object, warnings: Sequence[dict[str, str]] = ()) -> dict[str, Any]:
+    """Return the answer of `protect` if no point can be had."""
+    warning = _warning(Unsaved.NO_POINT, f"no restore point is made first: {reason}")
+    return {"point": None, "is_due": False, "warnings": [*warnings, warning]}
+
+
+def _gaps(answer: PointAnswer, entries: list[Entry]) -> Iterator[dict[str, str]]:
+    for verdict, verb in ((True, "lacks"), (None, "may lack")):
+        if missing := [entry for entry in entries if lacks(answer, (entry["vhost"], entry["name"])) is verdict]:
+            text = f"point {answer.number} {verb} the messages of {_names(missing)}"
+            yield _warning(Unsaved.GAP, f"{text}. For the reason, see: {Command('backup list')}")
+
+
+def _warning(kind: Unsaved, text: str) -> dict[str, str]:
+    return {"kind": kind, "text": text}
+
+
+def _names(entries: list[Entry]) -> str:
+    return listed(tuple(printable(entry["name"], 80) for entry in entries), NAMES_SHOWN)
