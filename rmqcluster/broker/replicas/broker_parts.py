@@ -20,6 +20,7 @@ CALL_SECONDS = 5.0
 REBUILD_SECONDS = 120.0
 SETTLE_SECONDS = 40.0
 FOLLOW_SECONDS = 30.0  # to check all segments of a stream for a gap
+VERIFY_SECONDS = 150.0  # to read all files of a replica; an operation without progress ends after five minutes
 TOOL_SECONDS = 20.0  # what the command-line tool that evaluates an expression may add to its time
 
 
@@ -42,6 +43,7 @@ _START = _OnNodes("rmqcluster_start_parts", "start", CALL_SECONDS)
 _REBUILD = _OnNodes("rmqcluster_rebuild", "rebuild", REBUILD_SECONDS)
 _SETTLE = _OnNodes("rmqcluster_unlisted", "settle", SETTLE_SECONDS)
 _IS_UNBROKEN = _OnNodes("rmqcluster_stream_log", "is_unbroken", FOLLOW_SECONDS)
+_VERIFY = _OnNodes("rmqcluster_checksums", "verify", VERIFY_SECONDS)
 
 
 def count_try(nodes: Iterable[str], kind: str, labels: Iterable[str], seconds: float) -> str:
@@ -73,6 +75,14 @@ def settle(node: str, queues: Iterable[QueueFacts]) -> str:
 def is_unbroken(nodes: Iterable[str], vhost: str, stream: str) -> str:
     """Return the expression that checks these brokers' replicas of a stream. Each without a gap answers true."""
     return _IS_UNBROKEN.call(nodes, vhost, stream)
+
+
+def verify(nodes: Iterable[str], replica: DownPart) -> str:
+    """Return the expression that verifies the checksums of these brokers' replicas of the same queue or stream.
+
+    Each that is sound answers true. One that is not is reported as altered from then on.
+    """
+    return _VERIFY.call(nodes, replica.kind, replica.vhost, replica.name, round(1000 * VERIFY_SECONDS))
 
 
 def parse_down(by_node: Mapping[str, Any]) -> tuple[DownPart, ...]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from rmqcluster.base.text import listed
 from rmqcluster.broker.replicas import broker_parts
 from rmqcluster.broker.replicas.commands import Tools
+from rmqcluster.cluster.core.queues import damaged_replicas
 from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.core.repairs import Diagnosis
@@ -51,7 +52,7 @@ class PartRepairs:
 
     def rebuild_replica(self, replica: DownPart) -> str | None:
         """Replace a replica of a quorum queue or a stream. Return the directory that keeps its old files, if any."""
-        if replica.kind is PartKind.STREAM:
+        if replica.kind is not PartKind.REPLICA:
             self._check_other_replicas(replica)
         answer = self._answer_of(replica.node, broker_parts.rebuild(replica), broker_parts.REBUILD_SECONDS)
         if not isinstance(answer, dict):
@@ -62,21 +63,31 @@ class PartRepairs:
         return str(answer["kept"]) if answer["kept"] else None
 
     def _check_other_replicas(self, replica: DownPart) -> None:
-        """Raise CommandFailed unless the stream has other replicas, and none of them has a gap."""
-        streams = (
+        """Raise CommandFailed unless the queue has other replicas, and none of them has damage like this one's."""
+        queues = (
             queue for queue in self._inspect().queues if (queue.vhost, queue.name) == (replica.vhost, replica.name)
         )
-        others = sorted({node for stream in streams for node in stream.members} - {replica.node})
+        others = sorted({node for queue in queues for node in queue.members} - {replica.node})
         if not others:
-            raise CommandFailed(f"{replica.label} was left as it is: the stream has no other replica")
-        expression = broker_parts.is_unbroken(others, replica.vhost, replica.name)
-        seconds = broker_parts.FOLLOW_SECONDS + broker_parts.TOOL_SECONDS
-        by_node = self._tools.eval_json(expression, deadline_seconds=seconds)
+            raise CommandFailed(f"{replica.label} was left as it is: there is no other replica")
+        if replica.kind is PartKind.STREAM:
+            expression = broker_parts.is_unbroken(others, replica.vhost, replica.name)
+            self._require_all(replica, others, expression, broker_parts.FOLLOW_SECONDS, "have a gap")
+        if replica.state is PartState.ALTERED:
+            expression = broker_parts.verify(others, replica)
+            self._require_all(replica, others, expression, broker_parts.VERIFY_SECONDS, "be damaged")
+            # That may have taken minutes.
+            if not damaged_replicas.is_replaceable(replica.label, self._inspect()):
+                raise CommandFailed(f"{replica.label} was left as it is: the other replicas have changed meanwhile")
+
+    def _require_all(self, replica: DownPart, others: list[str], expression: str, seconds: float, fault: str) -> None:
+        """Raise CommandFailed, which names the `fault`, unless each of the `others` answers true."""
+        by_node = self._tools.eval_json(expression, deadline_seconds=seconds + broker_parts.TOOL_SECONDS)
         if doubtful_nodes := tuple(
             node for node in others if not isinstance(by_node, dict) or by_node.get(node) is not True
         ):
             raise CommandFailed(
-                f"{replica.label} was left as it is: the copy on {listed(doubtful_nodes)} may have a gap too"
+                f"{replica.label} was left as it is: the copy on {listed(doubtful_nodes)} may {fault} too"
             )
 
     def _answer_of(self, node: str, expression: str, seconds: float) -> object:

@@ -23,7 +23,7 @@ from rmqcluster.base.text import listed
 from rmqcluster.cluster.core import evidence, upkeep
 from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.operations import KINDS, OperationKind
-from rmqcluster.cluster.core.queues import damaged_streams, part_faults
+from rmqcluster.cluster.core.queues import damaged_replicas, part_faults
 from rmqcluster.cluster.core.queues import facts as queue_facts
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind
 from rmqcluster.cluster.core.remarks import NoteKind, QueueNote
@@ -153,7 +153,16 @@ REPAIRS = (
     ),
     Repair(
         OperationKind.REBUILD_REPLICA,
-        damaged_streams.to_rebuild,
+        partial(damaged_replicas.to_rebuild, PartKind.LOG),
+        "a queue's replica is damaged",
+        partial(_delete_replica, "rabbitmq-queues delete_member"),
+        at_once=1,
+        counted_seconds=86400.0,
+        caution="only while the queue's other replicas run, and are sound, ",
+    ),
+    Repair(
+        OperationKind.REBUILD_REPLICA,
+        partial(damaged_replicas.to_rebuild, PartKind.STREAM),
         "a stream's replica is damaged",
         partial(_delete_replica, "rabbitmq-streams delete_replica"),
         at_once=1,

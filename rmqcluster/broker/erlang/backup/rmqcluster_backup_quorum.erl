@@ -273,7 +273,17 @@ from_others(Server, Rows) ->
     {IsFinal, Read} = rmqcluster_backup_log:from_others(Server, [Index || {Index, _} <- Rows]),
     Damaged = [Index || {Index, _} <- still_held(Server, Rows), not is_map_key(Index, Read)],
     Damaged =:= [] orelse IsFinal orelse fail("its leader's log is damaged, and another replica does not answer", []),
+    mark_if_altered(Server, [Row || {Index, _} = Row <- Rows, is_map_key(Index, Read)]),
     maps:merge(Read, maps:from_keys(Damaged, damaged)).
+
+%% Another replica has had the entries of these rows, so this one can be rebuilt if it still cannot read them.
+mark_if_altered(Server, Rows) ->
+    Read = entries(Server, [Index || {Index, _} <- Rows]),
+    case still_held(Server, [Row || {Index, _} = Row <- Rows, not is_map_key(Index, Read)]) of
+        [] -> ok;
+        [{First, _} | _] ->
+            rmqcluster_altered:mark_replica(inside(Server, fun(_, State, _) -> ra_server:uid(State) end), First)
+    end.
 
 still_held(_, []) -> [];
 still_held(Server, Rows) ->

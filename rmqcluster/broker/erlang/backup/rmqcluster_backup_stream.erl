@@ -147,7 +147,9 @@ recovered(#{stream := Stream, writer := Writer}, Offset) ->
     %% The leader is asked once more, since retention may have removed a file just then.
     Replicas = [Writer | [Pid || {Pid, _} <- maps:values(Members), Pid =/= Writer]],
     case from_replicas(Replicas, Writer, Offset, damaged) of
-        {ok, Chunk} -> Chunk;
+        {ok, Chunk} ->
+            chunk_at(Writer, Offset) =:= damaged andalso rmqcluster_altered:mark_stream(Stream, Offset),
+            Chunk;
         damaged -> #{id => Offset, entries => damaged, 'after' => following(Writer, Offset)};
         silent -> fail("its leader's files are damaged, and another replica does not answer", [])
     end.

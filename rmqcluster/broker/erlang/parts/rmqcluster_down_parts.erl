@@ -23,7 +23,8 @@ report(QuorumQueues) ->
       tries => rmqcluster_repair_notes:tries()}.
 
 down(QuorumQueues, Loading, Diverged) ->
-    vhosts() ++ listeners() ++ plugins() ++ replicas(QuorumQueues, Loading, Diverged) ++ streams() ++ coordinator().
+    vhosts() ++ listeners() ++ plugins() ++ replicas(QuorumQueues, Loading, Diverged)
+        ++ altered_logs(QuorumQueues, Loading ++ Diverged) ++ streams() ++ coordinator().
 
 %% Returns the vhosts that are down: `starting` if they have a supervisor, and otherwise `stopped`.
 vhosts() ->
@@ -114,10 +115,29 @@ replica(RaName, [VHost, Name], HasDiverged) ->
         {false, Pid} -> Part#{state => starting, process => list_to_binary(pid_to_list(Pid))}
     end.
 
+%% Returns the running replicas of quorum queues that are marked as altered, except those that are Reported already.
+altered_logs(QuorumQueues, Reported) ->
+    Marked = rmqcluster_altered:replicas(),
+    [altered(log, Names, "entry", Index) || map_size(Marked) > 0, {RaName, Names, Nodes} <- QuorumQueues,
+        lists:member(node(), Nodes), is_pid(whereis(RaName)), not lists:member(RaName, Reported),
+        {ok, Index} <- [maps:find(rmqcluster_ra:uid(RaName), Marked)]].
+
+altered(Kind, [VHost, Name], Unit, Position) ->
+    #{kind => Kind, state => altered, vhost => VHost, name => Name,
+        evidence => iolist_to_binary([Unit, " ", integer_to_binary(Position), " is altered or unreadable"])}.
+
+%% Returns one part for each stream whose replica has a gap or is altered.
 streams() ->
+    Marks = lists:concat(["*/{", damage_mark(), ",", rmqcluster_altered:stream_mark(), "}"]),
     [Part || {ok, Directory} <- [application:get_env(osiris, data_dir)],
-        filelib:wildcard("*/" ++ damage_mark(), unicode:characters_to_list(Directory)) =/= [],
-        Queue <- rmqcluster_queue_records:of_type(rabbit_stream_queue), [Part] <- [catch stream_damage(Queue)]].
+        filelib:wildcard(Marks, unicode:characters_to_list(Directory)) =/= [],
+        Queue <- rmqcluster_queue_records:of_type(rabbit_stream_queue),
+        [Part | _] <- [[Found || [Found] <- [catch altered_stream(Queue), catch stream_damage(Queue)]]]].
+
+altered_stream(Queue) ->
+    #{name := Id, nodes := Nodes} = amqqueue:get_type_state(Queue),
+    [altered(stream, rmqcluster_queue_records:names(Queue), "offset", Offset) || lists:member(node(), Nodes),
+        Offset <- rmqcluster_altered:stream_offset(osiris_log:directory(#{name => Id}))].
 
 %% Returns [Part] if the stream's replica has a mark of damage that still applies; it fails if there is no mark.
 %% broker/node/stream_files.py leaves these marks before the boot, and explains their fields.

@@ -5,6 +5,7 @@
 
 adding_ms() -> 10000.
 stream_seconds() -> 60.
+handover_seconds() -> 10.
 poll_ms() -> 250.
 
 %% Kind is that of the part. Returns #{kept => Directory | null}, where the old files are, or #{error => Text}.
@@ -16,7 +17,21 @@ rebuild(Kind, VHost, Name) ->
     end.
 
 replace(<<"replica">>, VHost, Name) -> replace_in_queue(VHost, Name);
+replace(<<"log">>, VHost, Name) -> step_down(VHost, Name), replace_in_queue(VHost, Name);
 replace(<<"stream">>, VHost, Name) -> replace_in_stream(VHost, Name).
+
+%% Hands the lead to another replica, which spares the clients the wait for an election.
+step_down(VHost, Name) ->
+    Queue = rmqcluster_queue_records:fetch(VHost, Name),
+    RaName = rmqcluster_ra:name(Queue),
+    [Heir | _] = rmqcluster_queue_records:replica_nodes(Queue) -- [node()],
+    IsLedElsewhere = fun() ->
+        case ra:members({RaName, Heir}) of
+            {ok, _, {_, Node}} when Node =/= node() -> true;
+            _ -> _ = (catch ra:transfer_leadership({RaName, node()}, {RaName, Heir})), false
+        end
+    end,
+    await(IsLedElsewhere, erlang:monotonic_time(second) + handover_seconds(), leader_not_moved).
 
 %% The queue needs at least two other replicas, and the files move only after those have committed the removal. The new
 %% replica has another id, and no vote until it has caught up.
@@ -36,6 +51,7 @@ replace_in_queue(VHost, Name) ->
     DeleteResult = rabbit_quorum_queue:delete_member(VHost, Name, node()),
     DeleteResult =:= ok orelse UId =:= undefined orelse error(DeleteResult),
     rmqcluster_repair_notes:forget_crash(RaName, UId),
+    rmqcluster_altered:forget_replica(UId),
     ok = rabbit_quorum_queue:add_member(VHost, Name, node(), promotable, adding_ms()),
     Kept.
 

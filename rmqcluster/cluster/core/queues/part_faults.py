@@ -10,7 +10,7 @@ from dataclasses import replace
 from rmqcluster.base.amounts import and_more
 from rmqcluster.base.commands import Advice, Command, orderly_restart, rabbitmqctl
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core.queues import damaged_streams
+from rmqcluster.cluster.core.queues import damaged_replicas
 from rmqcluster.cluster.core.queues.facts import QueueFacts, QueueKind, QueueReport, cache_last
 from rmqcluster.cluster.core.queues.parts import HUNG_SECONDS, DownPart, PartKind, PartState
 from rmqcluster.cluster.core.queues.room import DiskRoom
@@ -145,7 +145,7 @@ def notes(report: QueueReport) -> Iterator[QueueNote]:
     if silent := [part for part in report.down_parts if part.state is PartState.SILENT and part.lasting]:
         log_advice = Advice("check its load, and read its log: ", _logs(silent))
         yield QueueNote(f"STUCK, a plugin does not answer: {_first(silent)}", log_advice, NoteKind.STUCK)
-    yield from damaged_streams.notes(report)
+    yield from damaged_replicas.notes(report)
     yield from _not_rebuilt(report)
 
 

@@ -18,6 +18,7 @@ class PartKind(StrEnum):
     VHOST = auto()
     LISTENER = auto()
     REPLICA = auto()  # a replica of a quorum queue
+    LOG = auto()  # the files of such a replica, which itself runs
     STREAM = auto()  # a replica of a stream
     COORDINATOR = auto()  # the broker's server of the stream coordinator, through which its consumers find streams
     SHOVELS = auto()  # the process that runs the dynamic shovels, and takes over those of a lost member
@@ -32,6 +33,7 @@ class PartState(StrEnum):
     CLOSED = auto()  # a listener that was suspended or removed, perhaps on purpose
     SILENT = auto()  # a plugin whose Erlang supervisor does not answer, as when its start hangs
     DAMAGED = auto()  # a stream's replica whose readers would stop before its end, or a quorum queue's that diverged
+    ALTERED = auto()  # a replica in whose files an entry has failed its checksum, or is gone
     UNKNOWN = auto()  # stands for all parts of a broker that could not list them
 
 
