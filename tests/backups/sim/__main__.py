@@ -1,6 +1,7 @@
 """Runs seeds of the backups' simulation, or replays one with its trace."""
 
 import argparse
+import gc
 import sys
 import time
 
@@ -17,6 +18,8 @@ def main() -> int:
     is_replay = arguments.seed is not None
     seeds = [arguments.seed] if is_replay else range(arguments.first, arguments.first + arguments.seeds)
     failed = 0
+    gc.freeze()
+    gc.set_threshold(100_000)
     for seed in seeds:
         try:
             run_seed(seed, (lambda line: print(line, file=sys.__stdout__)) if is_replay else lambda _: None)

@@ -103,6 +103,9 @@ class Cluster:
         if removed or row:
             self._ledger.losses.append(Loss(self.name, name, order, set(removed), row, is_known=row is not None))
 
+    def parameter_rows(self) -> list[dict]:
+        return [{"name": name, "value": value} for name, value in self.parameters.items()]
+
     def export(self) -> dict:
         kinds = dict.fromkeys(self.queues, "quorum") | {CLASSIC: "classic"}
         names = [{"vhost": "/", "name": name, "durable": True, "auto_delete": False} for name in kinds]
@@ -110,7 +113,7 @@ class Cluster:
             "rabbitmq_version": VERSION,
             **self.rows,
             "queues": [row | {"arguments": {"x-queue-type": kinds[row["name"]]}} for row in names],
-            "global_parameters": [{"name": name, "value": value} for name, value in self.parameters.items()],
+            "global_parameters": self.parameter_rows(),
         }
         queues = [{"vhost": "/", "name": name, "type": kind, "members": [NODE]} for name, kind in kinds.items()]
         found = {"definitions": rows, "queues": queues, "nodes": {NODE: True}, "internal_exchanges_included": True}

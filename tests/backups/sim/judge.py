@@ -8,6 +8,7 @@ RP7  A local volume keeps its bound.
 RP8  The last points stay, and so does the last one before a loss. Only the bound removes them, with a warning.
 RP9  A restore that is repeated brings all messages of its point, and few of them twice.
 RP10 A loss is undone from this cluster's last point before it, and the plan names what may have been consumed.
+     Our own purge has a point with all that it removes, or warns.
 RP11 Only a takeover makes another cluster the writer, or starts shovels there.
 RP12 What is listed can be restored, and the status names points that are lost or have stopped.
 
@@ -18,6 +19,7 @@ import json
 import re
 from collections import Counter
 from datetime import UTC, datetime
+from functools import lru_cache
 
 from rmqcluster.backups.storing.points.objects import point_name
 from rmqcluster.backups.storing.points.repository import Repository
@@ -49,11 +51,27 @@ def source_of(world: World, outcome: Outcome) -> Cut | None:
         saved = {(queue, entry.record) for queue, entries in point.entries.items() for entry in entries}
         return records <= saved, point.cluster == outcome.cluster, point.arrived
 
-    for point in sorted(world.ledger.points, key=likelihood, reverse=True):
-        moment = in_both_zones(datetime.fromtimestamp(point.stamp, UTC))
-        if f"The backup is the point of {moment}, in {point.place.name}." in outcome.said:
-            return point
-    return None
+    named = (
+        point
+        for point in world.ledger.points
+        if f"The backup is the point of {_moment(point.stamp)}, in {point.place.name}." in outcome.said
+    )
+    return max(named, key=likelihood, default=None)
+
+
+@lru_cache(maxsize=256)
+def _moment(stamp: float) -> str:
+    return in_both_zones(datetime.fromtimestamp(stamp, UTC))
+
+
+def check_protected(world: World, queue: str, answer: dict, began: int) -> None:
+    """Judge what `purge` has said about its point. It asked at this place in the ledger's order."""
+    if answer["warnings"]:
+        return
+    made = [point for point in world.ledger.points if point.number == answer["point"] and point.began > began]
+    require(made, "RP10", f"point {answer['point']} has not begun after the request")
+    ready = {entry for entry in world.shop.queues[queue].ready if entry.order < began}
+    require(ready <= set(made[-1].entries.get(queue, ())), "RP10", f"point {answer['point']} lacks {queue} in silence")
 
 
 def check_listed_points(world: World) -> None:

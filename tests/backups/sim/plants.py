@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from rmqcluster.backups.deciding import choosing, expiry, rescues, rules, succession
+from rmqcluster.backups.deciding import choosing, expiry, point_requests, rescues, rules, succession
 from rmqcluster.backups.reading.leader_reports import QueueReading
 from rmqcluster.backups.restoring import restoring
 from rmqcluster.backups.storing.points.repository import Repository
@@ -59,5 +59,9 @@ PLANTS = {
     "the service's clock is believed": Plant(BackupFacts.following, "earlier.unchanged_seconds + seconds", "0"),
     "an unknown number is 0": Plant(rules.queue_gaps, "len(omitted) - len(counts)", "0"),
     "messages in motion are dropped": Plant(QueueReading._quorum, 'tuple(self._parts["in_motion"])', "()"),
+    "an earlier request's point counts": Plant(
+        point_requests.PointWait.look, " and record.answer.token in self._tokens", ""
+    ),
+    "a purge overlooks a gap": Plant(point_requests.lacking, "queue.omission in UNSAVED or ", ""),
     "clocks expire points": Plant(expiry.running_seconds, ", every_seconds), 3)", ", 10**9), 3)"),
 }

@@ -48,7 +48,7 @@ class Schedule:
         self._start_missing()
         world.run(1)
         faults = [self.set_a_clock, self.kill_the_service, self.freeze_the_service, self.fail_the_destination]
-        faults += [self.damage, self.fail_the_brokers, self.flood, self.stop_the_service]
+        faults += [self.damage, self.fail_the_brokers, self.flood, self.stop_the_service, self.purge_by_command]
         faults += [] if world.limit_bytes else [self.unmount, self.restore_elsewhere]
         actions = [self.traffic] * 4 + [self.lose, self.lose_during_a_point, self.undo, self.undo, self.wait]
         actions += rng.sample(faults, rng.randrange(1, 5))
@@ -128,6 +128,30 @@ class Schedule:
         self._trace(f"        a loss of {name}")
         if self.rng.random() < 0.4:
             self.shop.publish(name, self.rng.choice((1, 30)))
+
+    def purge_by_command(self) -> None:
+        """Our own purge asks for a point. Anything else may be going on: an earlier point, a fault or a death."""
+        world, rng, name = self.world, self.rng, self.rng.choice(QUEUES)
+        instance, queue = self._instance(), self.shop.declare(name)
+
+        def purge() -> None:
+            self.shop.publish(name, rng.choice((3, 25)))
+            began = world.ledger.next()
+            answer = world.protect(name)
+            self._trace(f"        a purge of {name}: {answer}")
+            judge.check_protected(world, name, answer, began)
+            queue.has_leader = True
+            self.shop.purge(name)
+
+        match rng.randrange(5):
+            case 0:
+                return self._during_a_point(purge, instance)
+            case 1:
+                instance.at_step("", instance.kill, rng.randrange(45))
+            case 2:
+                queue.has_leader = False
+        purge()
+        instance.interruptions.clear()
 
     def lose_during_a_point(self) -> None:
         self._during_a_point(self.rng.choice((self.lose, self.lose, self.traffic)))

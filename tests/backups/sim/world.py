@@ -5,16 +5,16 @@ import inspect
 import io
 import random
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
 from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.backups import point_now
 from rmqcluster.backups.deciding import expiry
 from rmqcluster.backups.deciding.turn import InstanceTurn
 from rmqcluster.backups.model import held
@@ -24,17 +24,19 @@ from rmqcluster.backups.restoring import batch_source, message_requests, sources
 from rmqcluster.backups.service import access, maker
 from rmqcluster.backups.service.loop import BackupService
 from rmqcluster.backups.service.settings import BackupServiceSettings
-from rmqcluster.backups.storing.points import checking, draft, objects, packs, point
+from rmqcluster.backups.storing.points import checking, draft, manifests, object_reader, objects, packs, point
 from rmqcluster.base import parallel
 from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.retry import Retry
 from rmqcluster.cli.maintain import backup, backup_site, restore, restore_progress, wanted_backup
-from rmqcluster.cluster.core.points import PointsRecord
+from rmqcluster.cluster.core.points import POINTS_PARAMETER, REQUEST_PARAMETER, PointsRecord
 from rmqcluster.cluster.core.risks import BackupFacts
 from rmqcluster.cluster.status import backups as status
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.deploy.backups.keys import Undecryptable
 from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.errors import RmqclusterError
+from rmqcluster.operate import purge_point
 from tests.backups.sim.cluster import NODE, Brokers, Cluster
 from tests.backups.sim.ledger import Cut, Ledger, require
 from tests.backups.sim.place import Connection, Place
@@ -55,9 +57,13 @@ _SMALL = (
     (leader_reports, "MERGED_PARTS_MIN", 3),
     (held, "BATCH_MESSAGES", BATCH_MESSAGES),
     (batch_source, "_JOINED_MESSAGES", BATCH_MESSAGES),
+    (point_now, "POLL_SECONDS", 3),
     (cut, "RETRY_SECONDS", 0),
     (cut, "PAUSE_SECONDS", 0),
 )
+# Every command reads the same objects again. These functions are pure, so each runs only once for the same bytes.
+_REMEMBERED = ((objects, "unsealed"), (object_reader, "unsealed"), (objects, "is_ours"), (objects, "number_of"))
+_RESTORE = inspect.getclosurevars(inspect.unwrap(restore.restore.callback)).nonlocals["function"]
 
 
 class Killed(BaseException):
@@ -159,7 +165,7 @@ class Access(access.BrokerAccess):
         return parsed_record(cluster.points_record)
 
     def _global_parameters(self):
-        return self._process.brokers.reached("read parameters").export()["definitions"]["global_parameters"]
+        return self._process.brokers.reached("read parameters").parameter_rows()
 
 
 @dataclass
@@ -210,9 +216,14 @@ class World:
         with pytest.MonkeyPatch.context() as patch:
             for module, name, value in _SMALL:
                 patch.setattr(module, name, value)
-            patch.setattr(parallel, "begin", _at_once)
+            for module, name in _REMEMBERED:
+                patch.setattr(module, name, lru_cache(maxsize=None)(getattr(module, name)))
+            patch.setattr(manifests, "decode", partial(_decoded, manifests.decode, {}))
+            patch.setattr(parallel, "begin", _AtOnce)
             patch.setattr(BackupService, "_renewing", lambda _: nullcontext())
             patch.setattr(objects, "secrets", SimpleNamespace(token_hex=lambda size: names.randbytes(size).hex()))
+            patch.setattr(point_now, "secrets", objects.secrets)
+            patch.setattr(point_now, "Retry", partial(Retry, sleep=self.run, monotonic=lambda: self.now))
             patch.setattr(checking, "random", SimpleNamespace(shuffle=names.shuffle))
             patch.setattr(maker, "datetime", SimpleNamespace(now=begin_cut))
             patch.setattr(brokers, "datetime", clock(lambda: current().cluster.clock()))
@@ -276,14 +287,31 @@ class World:
 
     def restore(self, process: Process | None = None, **options: object) -> Outcome:
         defaults = dict.fromkeys(("file", "at", "only")) | dict.fromkeys(("plan", "skip_refused", "as_json"), False)
-        run = inspect.getclosurevars(inspect.unwrap(restore.restore.callback)).nonlocals["function"]
-        return self._call(process, lambda deployment: run(deployment, yes=True, **defaults | options))
+        return self._call(process, lambda deployment: _RESTORE(deployment, yes=True, **defaults | options))
 
     def list_points(self) -> Outcome:
         def call(deployment):
             return backup._list_points(deployment, deployment.backup_keys(), None, QueueChoice(), as_json=True)
 
         return self._call(None, call)
+
+    def protect(self, queue: str) -> dict:
+        """Do what `purge` does before it removes a queue's messages. The instances run while it waits."""
+
+        def rows(_path: str) -> list[dict]:
+            cluster = process.brokers.reached("read parameters")
+            values = {POINTS_PARAMETER: cluster.points_record, REQUEST_PARAMETER: cluster.point_request}
+            return [{"name": name, "value": value} for name, value in values.items()]
+
+        def send(_method: str, _path: str, document: dict) -> None:
+            process.brokers.reached("request").point_request = document["value"]
+            for instance in self.instances:
+                if instance.cluster is self.shop and instance.service._turn.record:  # A standby does not watch.
+                    instance.due = min(instance.due, self.now)
+
+        process = self.command()
+        entries = [{"vhost": "/", "name": queue, "type": "quorum", "outcome": "planned"}]
+        return purge_point.protect(SimpleNamespace(rows=rows, send=send), entries, lambda _: None, only_plan=False)
 
     def status(self, cluster: Cluster | None = None):
         """Return what the status says about points, and its risks by their kind."""
@@ -349,10 +377,24 @@ def utc(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def _at_once(work: Callable, item: object) -> Future:
-    future: Future = Future()
-    try:
-        future.set_result(work(item))
-    except Exception as error:
-        future.set_exception(error)
-    return future
+def _decoded(decode: Callable, known: dict, content: bytes, name: str, place: object) -> object:
+    """The place is only for errors, which are not remembered."""
+    if (content, name) not in known:
+        known[content, name] = decode(content, name, place)
+    return known[content, name]
+
+
+class _AtOnce:
+    """A future whose work is done when it is made."""
+
+    def __init__(self, work: Callable, item: object) -> None:
+        self._error = None
+        try:
+            self._value = work(item)
+        except Exception as error:
+            self._error = error
+
+    def result(self) -> object:
+        if self._error is not None:
+            raise self._error
+        return self._value

@@ -7,9 +7,10 @@ A writer that gives up a number leaves an *abandoned* manifest there, so that no
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, fields
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import Any, TypeVar
 
 from rmqcluster.backups.model.manifest import Dumped, Manifest
@@ -37,14 +38,14 @@ class Document:
         return [each for each in (self.base, self.delta) if isinstance(each, Stored)]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PointManifest:
     summary: PointSummary
     documents: Mapping[str, Document]
     next_blob: int
 
-    @property
-    def objects(self) -> list[Stored]:
+    @cached_property
+    def objects(self) -> Sequence[Stored]:
         """The objects of its documents."""
         return [stored for document in self.documents.values() for stored in document.objects]
 

@@ -88,7 +88,10 @@ def compressed(data: bytes) -> bytes:
     """Compress quickly, and not at all if a sample shows that it would gain little."""
     middle = max(0, len(data) - _SAMPLE_BYTES) // 2
     sample = data[middle : middle + _SAMPLE_BYTES]
-    return zlib.compress(data, 1 if len(zlib.compress(sample, 1)) < 0.9 * len(sample) else 0)
+    tried = zlib.compress(sample, 1)
+    if len(tried) >= 0.9 * len(sample):
+        return zlib.compress(data, 0)
+    return tried if len(sample) == len(data) else zlib.compress(data, 1)
 
 
 def sealed(key: BackupKey, data: bytes) -> bytes:

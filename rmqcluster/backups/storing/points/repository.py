@@ -4,6 +4,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import cached_property
 
 from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.model.batches import SavedQueue, parse_index
@@ -25,7 +26,7 @@ Finding = PointManifest | Damaged | NewerPointFormat | None  # None for an aband
 _READ_TOGETHER = 32
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PointListing:
     """The manifests of a repository at one moment."""
 
@@ -33,12 +34,12 @@ class PointListing:
     sizes: Mapping[str, int]  # of the manifests, by name
     is_labelled: bool  # whether the repository has an intact label with our key
 
-    @property
-    def manifests(self) -> list[PointManifest]:
+    @cached_property
+    def manifests(self) -> Sequence[PointManifest]:
         return [found for found in self.findings.values() if isinstance(found, PointManifest)]
 
-    @property
-    def points(self) -> list[PointSummary]:
+    @cached_property
+    def points(self) -> Sequence[PointSummary]:
         """The points that can be read, the oldest first."""
         return [manifest.summary for manifest in self.manifests]
 
