@@ -34,6 +34,8 @@ ROUNDS_MAX = 12  # in which entries may vanish, before the cut counts with that 
 RETRY_SECONDS = 30.0  # how long a queue may make no progress; an election takes far less
 PAUSE_SECONDS = 1.0
 Omit = Callable[[QueueName], Omission | None]
+Held = Mapping[QueueName, HeldQueue]
+Count = Callable[[int], None]  # takes a number of messages
 
 
 class _Queue(NamedTuple):
@@ -56,18 +58,14 @@ class _Catalog(NamedTuple):
 
 
 def cut(
-    brokers: Brokers,
-    previous: Mapping[QueueName, HeldQueue],
-    store: Store,
-    omit: Omit = lambda _: None,
-    progress: Callable[[int], None] = lambda _: None,
+    brokers: Brokers, previous: Held, store: Store, omit: Omit = lambda _: None, progress: Count = lambda _: None
 ) -> list[HeldQueue]:
     """Return all durable queues that are not exclusive, sorted, and `store` those messages that `previous` lacks.
 
     `omit` says why a queue is not to be read, if it is not. `progress` gets the number of messages stored so far.
     A queue that cannot be read has the omission FAILED. Raises BrokerUnavailable if no member answers.
     """
-    rounds = _Rounds(brokers, previous, store, omit, progress)
+    rounds = _Rounds(partial(_Round, brokers, store, omit), previous, progress)
     # The first rounds may themselves take long, and the time for more begins only after them.
     if rounds.run():
         Retry(RETRY_SECONDS, PAUSE_SECONDS, has_advanced=lambda: rounds.has_advanced).until_gone(rounds.run)
@@ -77,18 +75,11 @@ def cut(
 class _Rounds:
     """Takes one round upon the other."""
 
-    def __init__(
-        self,
-        brokers: Brokers,
-        previous: Mapping[QueueName, HeldQueue],
-        store: Store,
-        omit: Omit,
-        progress: Callable[[int], None],
-    ) -> None:
+    def __init__(self, new_round: Callable[[Held, Count], "_Round"], previous: Held, progress: Count) -> None:
         self.held = previous
         self.uncounted: list[QueueName] = []
         self.has_advanced = False  # Messages have come from a queue that has then failed.
-        self._round = partial(_Round, brokers, store=store, omit=omit, count=self._count)
+        self._new_round = new_round
         self._progress = progress
         self._messages = 0
         # Waiting for a queue that the previous cut has waited for in vain would delay every cut.
@@ -97,7 +88,7 @@ class _Rounds:
     def run(self) -> list[QueueReading]:
         """Take rounds until nothing has vanished. Return the queues that have failed, and are worth waiting for."""
         for _ in range(ROUNDS_MAX):
-            current = self._round(self.held)
+            current = self._new_round(self.held, self._count)
             self.held = current.run()
             if not current.has_vanished:
                 break
@@ -114,14 +105,7 @@ class _Rounds:
 class _Round:
     """Takes the three steps once."""
 
-    def __init__(
-        self,
-        brokers: Brokers,
-        previous: Mapping[QueueName, HeldQueue],
-        store: Store,
-        omit: Omit,
-        count: Callable[[int], None],
-    ) -> None:
+    def __init__(self, brokers: Brokers, store: Store, omit: Omit, previous: Held, count: Count) -> None:
         self.readings: dict[QueueName, QueueReading] = {}
         self.uncounted: list[QueueName] = []  # the queues that were not even tried
         self.has_vanished = False  # An entry or a whole queue has escaped, so another round should follow at once.
@@ -278,7 +262,7 @@ def _unknown_series(node: str, version: str) -> str:
     return f"this rmqcluster does not know the internals of RabbitMQ {printable(version, 40)}, which {node} runs"
 
 
-def _with_counts(brokers: Brokers, held: Mapping[QueueName, HeldQueue], uncounted: list[QueueName]) -> list[HeldQueue]:
+def _with_counts(brokers: Brokers, held: Held, uncounted: list[QueueName]) -> list[HeldQueue]:
     """Return the queues, sorted, and with the number of messages that were left out of the `uncounted` ones."""
     queues = dict(held)
     if uncounted and brokers.node is not None:

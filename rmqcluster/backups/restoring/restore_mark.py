@@ -6,15 +6,24 @@ restore. Any restore also marks its backup as *needed*, which keeps that from be
 
 import hashlib
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from rmqcluster.backups.deciding import choosing
 from rmqcluster.backups.model.contents import NEEDED_PARAMETER, RESTORE_PARAMETER, needed_stamps
 from rmqcluster.backups.model.message_choice import QueueChoice
+from rmqcluster.base.commands import Command
+from rmqcluster.base.text import Say
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, ConfigurationError
 
 if TYPE_CHECKING:
+    from rmqcluster.backups.model.backup import Backup
     from rmqcluster.backups.reading.site import BackupSite
 
 OF_TASKS = "tasks"  # the subject of a restore without messages
+OF_REHEARSAL = "rehearsal"  # All rehearsals share it, so the next one releases the point of one that was killed.
+_UNREACHED = (BrokerUnavailable, CommandFailed, ConfigurationError)
 
 
 def put(site: "BackupSite", cluster_id: str, at: int) -> None:
@@ -38,6 +47,33 @@ def need(site: "BackupSite", of: str, stamp: float | None) -> None:
     if stamps.get(of) != stamp:
         changed = {**stamps, of: stamp}
         _store(site, NEEDED_PARAMETER, {name: value for name, value in changed.items() if value is not None})
+
+
+def keep(site: "BackupSite", backup: "Backup", of: str) -> None:
+    """Keep the backup from being removed. Raises OperationRefused if that has happened since it was opened."""
+    need(site, of, backup.manifest.at.timestamp())
+    if not backup.exists():
+        need(site, of, None)
+        raise choosing.refusal("that point has just been removed. Run the same command again, which chooses anew")
+
+
+@contextmanager
+def rehearsed(site: "BackupSite", backup: "Backup", say: Say) -> Iterator[None]:
+    """Keep a point during the block, if the cluster can be told. A rehearsal has to work while that is down."""
+    is_kept = False
+    try:
+        keep(site, backup, OF_REHEARSAL)
+        is_kept = True
+    except _UNREACHED as error:
+        say(f"note: the point may expire meanwhile, since the cluster could not be told to keep it: {error}")
+    try:
+        yield
+    finally:
+        try:
+            if is_kept and needed_stamps(site.contents()).get(OF_REHEARSAL) == backup.manifest.at.timestamp():
+                need(site, OF_REHEARSAL, None)
+        except _UNREACHED as error:
+            say(f"note: the point is still kept ({error}). To release it:  {Command('restore --abandon')}")
 
 
 def release_all(site: "BackupSite") -> None:

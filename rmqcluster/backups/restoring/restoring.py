@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from datetime import UTC
 
-from rmqcluster.backups.deciding import choosing
 from rmqcluster.backups.deciding.succession import Takeover
 from rmqcluster.backups.model.backup import Backup
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, QueueName, is_unfinished
@@ -64,7 +63,7 @@ def carry_out(site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callab
     restored = Restored(has_messages=agreed.messages is not None)
     try:
         if agreed.subject and (agreed.database or not agreed.is_blocked):
-            _need(site, backup, agreed.subject)
+            restore_mark.keep(site, backup, agreed.subject)
         if agreed.is_whole and (agreed.changes_brokers or agreed.database):
             restore_mark.put(site, backup.manifest.cluster_id, int(backup.manifest.at.timestamp()))
         if agreed.options.takes_over and (agreed.changes_brokers or agreed.database):
@@ -91,14 +90,6 @@ def carry_out(site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callab
     except (BrokerUnavailable, CommandFailed) as error:
         raise type(error)(f"{error}. {restored.again}") from error
     return restored
-
-
-def _need(site: BackupSite, backup: Backup, subject: str) -> None:
-    """Keep the backup from being removed. Raises OperationRefused if that has happened since it was opened."""
-    restore_mark.need(site, subject, backup.manifest.at.timestamp())
-    if not backup.exists():
-        restore_mark.need(site, subject, None)
-        raise choosing.refusal("that point has just been removed. Run the same command again, which chooses anew")
 
 
 def _before_messages(agreed: RestorePlan) -> list[Deviation]:

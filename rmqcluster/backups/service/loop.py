@@ -1,4 +1,4 @@
-"""The service's loop: stand by, or make a point at each interval or request, and record the outcome. No error ends it."""
+"""The service's loop: stand by, or make a point at each interval or request, and note the outcome. No error ends it."""
 
 import logging
 import threading

@@ -135,7 +135,9 @@ class PointMaker:
         omissions = dict.fromkeys(too_large, Omission.NOT_CHOSEN)
         omissions |= dict.fromkeys(schedulers_queues(before.inventory), Omission.TASKS)
         at = datetime.now(UTC)
-        held = cut(brokers, draft.held_queues(), draft.store, lambda key: omissions.get(key) or _of_helper(key), progress)
+        held = cut(
+            brokers, draft.held_queues(), draft.store, lambda key: omissions.get(key) or _of_helper(key), progress
+        )
         held = [queue for queue in held if not _of_helper(queue.key)]
         after = self._definitions.read(self._access.session, brokers)
         self._require_leave(after.inventory, points)

@@ -1,12 +1,14 @@
 """`restore --rehearse`, which proves a backup in a throw-away broker."""
 
+from contextlib import nullcontext
 from dataclasses import asdict
 
 import click
 
 from rmqcluster.backups.model.message_choice import QueueChoice
-from rmqcluster.backups.restoring import rehearsing
+from rmqcluster.backups.restoring import rehearsing, restore_mark
 from rmqcluster.cli.deployment import AnyDeployment
+from rmqcluster.cli.maintain.backup_site import site_of
 from rmqcluster.cli.maintain.wanted_backup import WantedBackup
 from rmqcluster.cli.terminal import echo_json, waiting_for, warn
 from rmqcluster.errors import ExitCode
@@ -18,7 +20,9 @@ def run_rehearsal(deployment: AnyDeployment, wanted: WantedBackup, choice: Queue
         source = found.source
         for line in source.lines:
             click.echo(line, err=as_json)
-        with waiting_for("the rehearsal", warn) as say:
+        is_own_point = found.points is not None and found.has_own_key
+        kept = restore_mark.rehearsed(site_of(deployment), source.backup, warn) if is_own_point else nullcontext()
+        with kept, waiting_for("the rehearsal", warn) as say:
             result = rehearsing.rehearse(deployment.target.ask_apart, source.backup, choice, say)
     for fault in result.faults:
         warn(f"rmqcluster: {fault}")

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from rmqcluster.backups.deciding import choosing, expiry, point_requests, rescues, rules, succession
 from rmqcluster.backups.reading.leader_reports import QueueReading
-from rmqcluster.backups.restoring import restoring
+from rmqcluster.backups.restoring import restore_mark
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.backups.storing.points.upkeep import RepositoryUpkeep
 from rmqcluster.cluster.core.risks import BackupFacts
@@ -48,7 +48,7 @@ PLANTS = {
         choosing.without_successors, "each.cluster_id in own_ids or", "True or"
     ),
     "pins are not carried": Plant(expiry.carried_pins, "(*holding, *", "(*(), *"),
-    "a restore does not mark its point": Plant(restoring._need, "backup.manifest.at.timestamp()", "None"),
+    "a restore does not mark its point": Plant(restore_mark.keep, "backup.manifest.at.timestamp()", "None"),
     "a late mark is overlooked": Plant(RepositoryUpkeep._put_back_needed, "&= self.needed(listing)", "= set()"),
     "shared packs are removed": Plant(RepositoryUpkeep.remove, "if number not in numbers", "if number == highest"),
     "any restore takes the destination": Plant(succession.obstacle, " if is_local else []", ""),

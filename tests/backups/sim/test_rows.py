@@ -61,6 +61,31 @@ def test_a_local_volume_never_makes_room_with_the_point_that_is_being_restored(l
     assert len(local.ledger.points[-1].entries["orders"]) == 170, "the restored queue is saved again"
 
 
+def test_a_rehearsal_keeps_its_point_for_as_long_as_it_runs(world):
+    begin(world, 1)
+    world.shop.publish("orders", 30)
+    world.run(MINUTE)
+    rehearsed = world.ledger.points[-1]
+    world.shop.consume("orders", 31)
+    command = world.command()
+    command.at_step("rehearse", partial(world.run, 6 * MINUTE))
+
+    outcome = world.restore(command, rehearse=True)
+
+    assert (outcome.code, judge.exists(rehearsed)) == (0, True), outcome.said
+    world.run(MINUTE)
+    assert not judge.exists(rehearsed)
+
+
+def test_a_rehearsal_needs_no_running_cluster(world):
+    begin(world, 30)
+    world.shop.is_reachable = False
+
+    outcome = world.restore(rehearse=True)
+
+    assert (outcome.code, "may expire meanwhile" in outcome.said) == (0, True)
+
+
 def test_a_restore_that_is_given_up_no_longer_keeps_its_point(world):
     begin(world, 1)
     world.shop.publish("orders", 30)

@@ -363,8 +363,14 @@ class World:
             }
             return {"answer": answers[request.verb]()}
 
+        def rehearse(_request, operator):
+            process.step("rehearse")
+            while operator.read():
+                pass
+            return {"refused": [], "queues": []}
+
         return SimpleNamespace(
-            target=SimpleNamespace(ask=ask),
+            target=SimpleNamespace(ask=ask, ask_apart=rehearse),
             task_database=lambda: "there is none",
             backup_keys=lambda: SimpleNamespace(points=KEY),
             backup_destination=lambda: None if self.limit_bytes else SHARE,

@@ -13,8 +13,8 @@ from rmqcluster.broker.admin import purge
 from rmqcluster.cli.swarm.opening import place
 from rmqcluster.deploy.swarm.deploy import acts
 from rmqcluster.deploy.swarm.project import directory, environment
-from rmqcluster.operate.targets.choice import TheStack
 from rmqcluster.operate.purge_point import PurgePointRequest, without_point
+from rmqcluster.operate.targets.choice import TheStack
 from rmqcluster.operate.targets.requests import PurgeRequest
 from rmqcluster.operate.targets.stack import StackTarget
 from tests.deploy.swarm.stack_places import made
