@@ -63,8 +63,8 @@ def test_an_altered_leader_is_reported_and_rebuilt(shop):
 
     assert shop.cuts.take().gaps() == {}
     assert body(8002) not in read(shop, 2, "a.orders")
-    await_status(shop, "a.orders")
     shop.cluster.ask(1, "resume")
+    await_status(shop, "a.orders")
 
     for name, numbers in filled.items():
         await_history(shop, "done", name, "has a new replica")
@@ -72,6 +72,22 @@ def test_an_altered_leader_is_reported_and_rebuilt(shop):
             assert read(shop, member, name) == list(map(body, numbers))
     await_status(shop, '"verdict": "healthy"')
     assert len([text for text in shop.cluster.history("done") if "has a new replica" in text]) == 2
+
+
+def test_a_rebuild_that_was_cut_short_after_the_removal_is_finished(shop):
+    shop.cluster.ask(1, "pause")
+    numbers = fill(shop, "c.orders", QUORUM, 8201)
+    alter(shop, 2, numbers[1])
+    assert shop.cuts.take().gaps() == {}
+    removal = f"""begin {{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/fog">>, queue, <<"c.orders">>)),
+        {{R, _}} = amqqueue:get_pid(Q), Old = {{R, '{shop.cluster.name(2)}'}}, ok = ra:stop_server(quorum_queues, Old),
+        element(1, ra:remove_member([{{R, N}} || N <- [node() | nodes()]] -- [Old], Old, 5000)) end"""
+    wait_until(lambda: shop.cuts.brokers.evaluate(json_answer(removal)) == "ok", PATIENCE_SECONDS, "it is removed")
+    shop.cluster.ask(1, "resume")
+
+    await_history(shop, "done", "c.orders", "has a new replica")
+    await_status(shop, '"verdict": "healthy"')
+    assert read(shop, 2, "c.orders") == list(map(body, numbers))
 
 
 @pytest.mark.parametrize(

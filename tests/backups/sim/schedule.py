@@ -145,7 +145,8 @@ class Schedule:
 
         match rng.randrange(5):
             case 0:
-                return self._during_a_point(purge, instance)
+                self._during_a_point(purge, instance)
+                return
             case 1:
                 instance.at_step("", instance.kill, rng.randrange(45))
             case 2:
