@@ -85,7 +85,12 @@ def test_a_rebuild_that_was_cut_short_after_the_removal_is_finished(shop):
     wait_until(lambda: shop.cuts.brokers.evaluate(json_answer(removal)) == "ok", PATIENCE_SECONDS, "it is removed")
     shop.cluster.ask(1, "resume")
 
-    await_history(shop, "done", "c.orders", "has a new replica")
+    def has(pattern):
+        return any(body(numbers[0]) in file.read_bytes() for file in shop.cluster.mnesia(2).glob(pattern))
+
+    # RabbitMQ drops the replica from the queue's record, and so the growth of queues may come before the repair.
+    wait_until(lambda: has("*/kept-replicas/*/*.segment"), PATIENCE_SECONDS, "the old files are set aside")
+    wait_until(lambda: has("*/quorum/*/*.wal") or has("*/quorum/*/*/*.segment"), PATIENCE_SECONDS, "it is copied")
     await_status(shop, '"verdict": "healthy"')
     assert read(shop, 2, "c.orders") == list(map(body, numbers))
 
