@@ -100,6 +100,8 @@ def for_queues(
     if any(offer.backup is not backup for offer in offers):
         raise refusal(f"the messages of {_names(chosen)} are in different backups. Restore one queue at a time")
     lines = [*(line for offer in offers for line in offer.lines), *list(chooser.notes(backup, chosen))[:NOTES_MAX]]
+    if begun is not None and chooser.begun is None:
+        lines.append("note: an earlier restore is unfinished, and its backup is gone. This does not complete it")
     if backup.cluster_id not in own_ids:
         lines.append(f"note: this is the backup of another cluster, {printable(backup.cluster_id[:8])}")
     lost_since = {rescue.queue for rescue in found if chooser.follows(rescue, backup)}
@@ -189,6 +191,9 @@ class _Chooser:
             and (rescue is last or rescue.backup is None or refill(rescue.backup, rescue.queue) not in self.refills)
         ]
         begun = [rescue for rescue in incident if self.begun and rescue.backup is self.begun]
+        # The record that made it the witness may have expired since, if another cluster has taken over.
+        if self.begun and not begun and any(rescue.second_best is self.begun for rescue in incident):
+            return self._continued(self.begun, queues)
         rescue = max(reversed(begun or incident), key=_weight)
         if rescue.backup is None:
             other = rescue.second_best or self._last_with_messages(queues)

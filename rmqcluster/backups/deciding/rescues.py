@@ -174,6 +174,8 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
 
 def _latest(loss: PlacedLoss, lasts: Sequence[Candidate]) -> Candidate | None:
     """Return the latest of several series' last backups. They are in the order of their hosts' clocks."""
+    if any(_is_same_queue(backup, loss) for backup in lasts):  # One without that queue is from before it was declared.
+        lasts = [backup for backup in lasts if not _is_without(backup, loss)]
     if lasts and _listed_at(lasts[-1], loss) is not None:
         return max(reversed(lasts), key=lambda backup: _listed_at(backup, loss) or 0)
     return lasts[-1] if lasts else None
@@ -184,10 +186,9 @@ def _last_before(loss: PlacedLoss, series: Sequence[Candidate]) -> Candidate | N
     is_past = has_existed = False
     for backup in series:
         is_before = _is_before(backup, loss)
-        is_same = _is_same_queue(backup, loss)
-        if has_existed and backup.queues is not None and (is_same is False or _saved(backup, loss) is None):
+        if has_existed and _is_without(backup, loss):
             is_before = False  # That queue is gone, whether or not the brokers had reported it yet.
-        has_existed = has_existed or bool(is_same)
+        has_existed = has_existed or bool(_is_same_queue(backup, loss))
         is_past = (is_past or loss.id in backup.loss_ids) if is_before is None else not is_before
         if not is_past and (is_before or backup.is_watched or backup.stamp < loss.at):
             last = backup
@@ -213,6 +214,11 @@ def _saved(backup: Candidate, loss: PlacedLoss) -> SavedQueue | None:
 def _is_same_queue(backup: Candidate, loss: PlacedLoss) -> bool | None:
     saved = _saved(backup, loss)
     return not set(saved.replicas).isdisjoint(loss.replicas) if saved and saved.replicas and loss.replicas else None
+
+
+def _is_without(backup: Candidate, loss: PlacedLoss) -> bool:
+    """Tell whether the queue that had the loss is known not to have existed at this backup."""
+    return backup.queues is not None and (_saved(backup, loss) is None or _is_same_queue(backup, loss) is False)
 
 
 def _listed_at(backup: Candidate, loss: PlacedLoss) -> int | None:

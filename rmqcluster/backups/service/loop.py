@@ -23,7 +23,7 @@ from rmqcluster.errors import RmqclusterError
 POLL_SECONDS = 10.0  # between a standby's looks at the record
 RETRY_SECONDS = 10.0  # after a failure that has cost little
 YIELD_SECONDS = 180.0  # After failing at the destination for so long, an instance lets another host try.
-REST_SECONDS = 1.0  # after a point that has taken longer than the interval
+REST_SECONDS = 1.0  # at least, after each point; the operator names a point by its second
 LOST_WARNING_SECONDS = 24 * 3600
 EXPIRY_ATTEMPTS = 3  # Once so many have failed in a row, the record says so.
 _OF_THE_DESTINATION = (StorageFailed, Damaged, NewerPointFormat, PointOvertaken, PointTooLarge)
@@ -49,7 +49,7 @@ class BackupService:
         self._new_maker = new_maker
         self._monotonic = monotonic
         self._maker: PointMaker | None = None
-        self._due_at = 0.0
+        self._due_at = self._rested_at = 0.0
         self._seen_token = ""
         self._failing_since: float | None = None
         self._failed_expiries = 0
@@ -62,7 +62,9 @@ class BackupService:
                 return POLL_SECONDS
             token = self._seen_token = self._access.point_request()
             is_requested = token not in ("", self._answered())
-            if is_requested or self._monotonic() >= self._due_at:
+            if is_requested:
+                self._due_at = min(self._due_at, self._rested_at)
+            if self._monotonic() >= self._due_at:
                 with self._renewing():
                     self._attempt(token if is_requested else "")
             self._turn.renew(self._access.swap)
@@ -148,7 +150,8 @@ class BackupService:
         if token:
             self._turn.note(answer=answer)
         self._expire()
-        self._due_at = max(began + pause, self._monotonic() + REST_SECONDS)
+        self._rested_at = self._monotonic() + REST_SECONDS
+        self._due_at = max(began + pause, self._rested_at)
 
     def _note(self, made: Made, seconds: float) -> None:
         summary = made.summary

@@ -176,6 +176,22 @@ def test_a_writer_that_wakes_after_its_number_has_expired_leaves_no_point() -> N
     assert restored(storage, KEY) == {5: {}}
 
 
+def test_a_writer_that_wakes_after_another_has_built_on_its_point_leaves_it_there() -> None:
+    storage, writer = with_points({})
+    slow = writer.begin()
+    backlog = {"orders": messages(0, 1)}
+    contents = contents_of(cut(slow, backlog))
+
+    def sleep_through(_method: str, _name: str) -> None:
+        if point_name(2) in storage.objects and point_name(3) not in storage.objects:
+            add_point(PointWriter(MemoryStorage(storage.objects), KEY), {}, pins=[Pin(2, "before a purge")])
+
+    storage.before = sleep_through
+    with pytest.raises(PointOvertaken):
+        slow.commit(contents, 60)
+    assert restored(storage, KEY) == {1: {}, 2: records(backlog), 3: {}}
+
+
 def test_one_dropped_connection_does_not_cost_a_long_upload() -> None:
     backlog = {"orders": messages(0, 12)}
     storage, writer = with_points()

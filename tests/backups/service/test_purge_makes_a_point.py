@@ -115,6 +115,14 @@ def test_a_plan_or_a_no_asks_for_no_point(world, api, purge, words, typed, code)
 
 
 @pytest.mark.usefixtures("served")
+def test_points_that_are_requested_at_once_differ_in_their_second(world, purge):
+    for _ in range(3):
+        purge("orders", "--yes")
+
+    assert len({int(point.at.timestamp()) for point in world.points}) == 4
+
+
+@pytest.mark.usefixtures("served")
 def test_a_point_that_was_under_way_is_no_answer(world):
     def request():
         world.request = "late"
@@ -136,7 +144,7 @@ def test_a_dead_destination_is_said_at_once_and_stops_only_who_says_no(world, ap
 
     for done in (purge("orders", typed="y\ny\n"), purge("orders", "--yes")):
         assert (done.code, done.point, done.kinds) == (0, None, ["no_point"])
-    assert (api.purged, world.now < 7) == ({"orders": 3}, True)
+    assert (api.purged, world.now < 9) == ({"orders": 3}, True)
 
 
 @pytest.mark.usefixtures("served")

@@ -92,7 +92,7 @@ def check_listed_points(world: World) -> None:
 
 
 def _check_contents(world: World, point) -> None:
-    cut = next(each for each in reversed(world.ledger.points) if each.stamp == point.summary.at.timestamp())
+    cut = next(each for each in reversed(world.ledger.late + world.ledger.points) if each.stamp == point.summary.at.timestamp())
     found: dict[str, bytes] = {}
     for batch in point.batches():
         name = point.queues[batch.queue].saved.name
@@ -146,6 +146,8 @@ def check_choice(world: World, cluster: Cluster, queue: str, outcome: Outcome, b
         each.cluster == cluster.name and each.arrived < point.arrived and exists(each) for each in world.ledger.points
     )
     require(point.cluster == cluster.name or not earlier_own, "RP10", f"{point.cluster}'s messages: {outcome.said}")
+    if world.writers[0] != cluster.name and "from this backup is unfinished" in outcome.said:
+        return  # Its first run was judged, and `check_completed` requires the same point.
     if not (named := _NAMES_A_LOSS.search(outcome.said)):
         require(
             not (known and is_exact) or "had lost most" in outcome.said, "RP10", f"no loss is named: {outcome.said}"
@@ -175,6 +177,10 @@ def check_completed(world: World, runs: list[Outcome], queues: list[str] | None,
     begun = next((run for run in runs if run.written), None)
     point = begun and source_of(world, begun)
     if point is None or point.place.is_tampered:
+        return
+    # A restore's mark is in its own cluster, where a successor that expires the points cannot see it.
+    if not exists(point) and world.writers[0] != begun.cluster and len(runs) > 1:
+        require(runs[-1].code or "its backup is gone" in runs[-1].said, promise, f"it is not said: {runs[-1].said}")
         return
     require(runs[-1].code == 0, promise, f"a restore from point {point.number} cannot be completed: {runs[-1].said}")
     written = Counter(row for run in runs for row in run.written)

@@ -57,6 +57,7 @@ class Ledger:
     def __init__(self) -> None:
         self._orders = count(1)
         self.points: list[Cut] = []
+        self.late: list[Cut] = []  # those that have arrived in the place of a point that had expired
         self.losses: list[Loss] = []
 
     def next(self) -> int:

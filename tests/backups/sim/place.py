@@ -14,6 +14,7 @@ class Place:
         self.is_away = False
         self.capacity_bytes: int | None = None
         self.loses_answers = 0  # So many of the next writes happen, and fail.
+        self.harmed: set[str] = set()  # the objects that somebody has deleted or changed
         self.is_tampered = False
         self.has_rotted = False  # Bytes have changed, which only reading them shows.
 

@@ -255,6 +255,7 @@ class Schedule:
         name, harm = self.rng.choice(names), self.rng.choice(("delete", "delete", "cut", "change"))
         is_watched = any(point.seconds > world.now - EVERY_SECONDS for point in world.ledger.points[-1:])
         place.is_tampered = True
+        place.harmed.add(name)
         place.has_rotted |= harm == "change"
         data = place.share.pop(name)
         if harm != "delete":

@@ -61,6 +61,21 @@ def test_a_local_volume_never_makes_room_with_the_point_that_is_being_restored(l
     assert len(local.ledger.points[-1].entries["orders"]) == 170, "the restored queue is saved again"
 
 
+def test_a_host_whose_clock_is_ahead_does_not_hide_the_point_of_a_queue_that_was_declared_later(local):
+    local.skews["a"] = 600
+    begin(local, 1)
+    local.instances[0].kill()
+    local.shop.publish("mails", 5)
+    local.start("b")
+    local.run(2 * MINUTE)
+    local.shop.delete("mails")
+    local.run(MINUTE)
+
+    outcome = local.restore(queues=("mails",))
+
+    assert (outcome.code, len(outcome.written)) == (0, 5), outcome.said
+
+
 def test_a_rehearsal_keeps_its_point_for_as_long_as_it_runs(world):
     begin(world, 1)
     world.shop.publish("orders", 30)

@@ -9,6 +9,7 @@ from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_st
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import lru_cache, partial
+from itertools import takewhile
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -273,13 +274,24 @@ class World:
         )
         attempt = process.brokers.cut
         if is_point and place.is_mounted and attempt and not attempt.arrived:
+            attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
+            attempt.arrived = self.ledger.next()
+            if any(other > name for other in place.share if other.startswith(objects.POINTS)):
+                self.ledger.late.append(attempt)
+                return
+            if cluster not in self.writers and self._has_lost_its_successors(place, cluster):
+                self.writers[0] = cluster
             require(cluster in self.writers, "RP11", f"{cluster} has written {name} without a takeover")
             if cluster != self.writers[0]:
                 self.writers = self.writers[1:]
                 self.writers.sort(key=lambda writer: writer != cluster)
-            attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
-            attempt.arrived = self.ledger.next()
             self.ledger.points.append(attempt)
+
+    def _has_lost_its_successors(self, place: Place, cluster: str) -> bool:
+        """Only its successor's points tell a cluster that it was replaced, so nothing does once all are destroyed."""
+        later = list(takewhile(lambda point: point.cluster != cluster, reversed(self.ledger.points)))
+        is_former = len(later) < len(self.ledger.points)
+        return is_former and all(objects.point_name(point.number) in place.harmed for point in later)
 
     def command(self, cluster: Cluster | None = None) -> Process:
         """Return the process for one call of `restore` or `list_points`, so that it can be given interruptions."""

@@ -101,26 +101,32 @@ class Upload:
 
     def publish(self, manifest: PointManifest, packs: Sequence[Stored]) -> None:
         """Write the manifest, once all that it needs is there. Raises Damaged or PointOvertaken."""
-        sizes = self.repository.sizes(objects.PACKS)
+        needed = (*packs, *manifest.objects)
+        missing = self._first_missing(needed)
         if self._highest_number() >= self.number:
             raise self._overtaken()
-        for stored in (*packs, *manifest.objects):
-            if sizes.get(stored.name) != stored.size:
-                raise Damaged(self.storage, stored.name, "has vanished or changed while a point was being written")
+        if missing is not None:
+            raise Damaged(self.storage, missing.name, "has vanished or changed while a point was being written")
         name = objects.point_name(self.number)
         data = objects.sealed(self.repository.key, manifests.encode(manifest))
         # A request that was repeated, because its answer was lost, finds its own object.
         if not self.storage.put_if_absent(name, data) and self.storage.get(name) != data:
             raise self._overtaken()
         # The number may have been free only because another writer's point has expired meanwhile, as have our packs.
+        # But that writer may also have built on this point and pinned it, so a complete one stays.
         if self._highest_number() > self.number:
-            self.storage.delete(name)
+            if self._first_missing(needed) is not None:
+                self.storage.delete(name)
             raise self._overtaken()
         if self.storage.get(objects.LABEL) is None:  # A share was unmounted, and this went to its mount point.
             self.storage.delete(name)
             raise Damaged(self.storage, objects.LABEL, "has vanished while a point was being written")
         if self.room is not None:
             self.room.bound.note_point()
+
+    def _first_missing(self, needed: Sequence[Stored]) -> Stored | None:
+        sizes = self.repository.sizes(objects.PACKS)
+        return next((stored for stored in needed if sizes.get(stored.name) != stored.size), None)
 
     def _highest_number(self) -> int:
         return max(map(objects.number_of, self.repository.sizes(objects.POINTS)), default=0)
