@@ -76,6 +76,28 @@ def test_a_host_whose_clock_is_ahead_does_not_hide_the_point_of_a_queue_that_was
     assert (outcome.code, len(outcome.written)) == (0, 5), outcome.said
 
 
+def test_a_replaced_cluster_continues_its_restore_although_its_last_points_have_expired(world):
+    begin(world, 20)
+    world.shop.purge("orders")
+    world.shop.publish("orders", 40)
+    orders = waiting(world.shop)
+    world.run(MINUTE)
+    world.shop.delete("orders")
+    world.run(MINUTE)
+    copy = world.new_cluster("copy")
+    world.writers.append("copy")
+    world.restore(world.command(copy), take_over=True)
+    world.start("c", copy)
+    command = world.command()
+    command.at_step("write", command.kill, skipped=1)
+    world.restore(command, **UNDO)
+    world.run(12 * MINUTE)
+
+    outcome = world.restore(**UNDO)
+
+    assert (outcome.code, waiting(world.shop)) == (0, orders), outcome.said
+
+
 def test_a_rehearsal_keeps_its_point_for_as_long_as_it_runs(world):
     begin(world, 1)
     world.shop.publish("orders", 30)
