@@ -153,7 +153,8 @@ class _Chooser:
         named = [rescue for rescue in losses if rescue.loss and int(rescue.at) == until.timestamp()]
         if any(rescue.backup for rescue in named) or (named and not _of_second(self.backups, until)):
             return self._before(named, queues)
-        if self.begun and self.begun.at <= until and not _of_second(self.backups, until):
+        is_too_early = all(backup.at > until for backup in self.backups)
+        if self.begun and (self.begun.at <= until or is_too_early) and not _of_second(self.backups, until):
             return self._continued(self.begun, queues)  # The backup that this time chose may have expired since.
         backup = last_until(self.backups, until)
         if _total(backup, queues):
@@ -191,10 +192,11 @@ class _Chooser:
             and (rescue is last or rescue.backup is None or refill(rescue.backup, rescue.queue) not in self.refills)
         ]
         begun = [rescue for rescue in incident if self.begun and rescue.backup is self.begun]
-        # The record that made it the witness may have expired since, if another cluster has taken over.
-        if self.begun and not begun and any(rescue.second_best is self.begun for rescue in incident):
-            return self._continued(self.begun, queues)
         rescue = max(reversed(begun or incident), key=_weight)
+        # What made it the witness may have expired since: another host's point, or the record of a replaced cluster.
+        is_forgotten = rescue.witness is None or any(other.second_best is self.begun for other in incident)
+        if self.begun and not begun and is_forgotten:
+            return self._continued(self.begun, queues)
         if rescue.backup is None:
             other = rescue.second_best or self._last_with_messages(queues)
             if other is None:

@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from rmqcluster.backups.model.contents import NEEDED_PARAMETER
 from rmqcluster.backups.model.held import ROW, ROW_COUNT
 from rmqcluster.backups.reading import brokers, definitions
 from rmqcluster.broker.definitions.reading import identity
@@ -44,6 +45,7 @@ class Cluster:
         self.places_losses = True  # The detector of an earlier release knows neither replicas nor indexes.
         self.lag_seconds = 0.0  # until the detector reports a loss
         self.written: list[tuple[str, bytes]] = []  # by restores
+        self.marked: list[float] = []  # the stamps of the points that they have said they need
         self._ledger = ledger
         self._rng = rng
         self._true_seconds = true_seconds
@@ -126,6 +128,7 @@ class Cluster:
                     self.declare(row["name"])
                 elif section == "global_parameters":
                     self.parameters[row["name"]] = row["value"]
+                    self.marked += row["value"].values() if row["name"] == NEEDED_PARAMETER else ()
                 else:
                     others = [
                         old for old in self.rows.get(section, ()) if identity(section, old) != identity(section, row)

@@ -20,6 +20,7 @@ import re
 from collections import Counter
 from datetime import UTC, datetime
 from functools import lru_cache
+from itertools import takewhile
 
 from rmqcluster.backups.storing.points.objects import point_name
 from rmqcluster.backups.storing.points.repository import Repository
@@ -30,7 +31,7 @@ from rmqcluster.cluster.status.backups import LATE_SECONDS, gap_words
 from rmqcluster.errors import CommandFailed
 from tests.backups.sim.cluster import CLASSIC, RECORD_BYTES, Cluster
 from tests.backups.sim.ledger import Cut, Loss, Violation, require
-from tests.backups.sim.place import Connection
+from tests.backups.sim.place import Connection, Place
 from tests.backups.sim.world import BATCH_MESSAGES, EVERY_SECONDS, KEPT_POINTS, KEY, Outcome, World, parsed_record
 
 _NAMES_A_LOSS = re.compile(r"(was purged|was deleted|had disappeared).*This is the last backup from before that")
@@ -46,10 +47,10 @@ def source_of(world: World, outcome: Outcome) -> Cut | None:
     """Return the point that a restore has named as its backup."""
     records = set(outcome.written)
 
-    def likelihood(point: Cut) -> tuple[bool, bool, int]:
-        """Two clusters or two instances may have made a point in the same second."""
+    def likelihood(point: Cut) -> tuple[bool, bool, bool, int]:
+        """Two clusters, two instances or a clock that was set back may have made a point in the same second."""
         saved = {(queue, entry.record) for queue, entries in point.entries.items() for entry in entries}
-        return records <= saved, point.cluster == outcome.cluster, point.arrived
+        return records <= saved, point.stamp in outcome.marked, point.cluster == outcome.cluster, point.arrived
 
     named = (
         point
@@ -92,7 +93,9 @@ def check_listed_points(world: World) -> None:
 
 
 def _check_contents(world: World, point) -> None:
-    cut = next(each for each in reversed(world.ledger.late + world.ledger.points) if each.stamp == point.summary.at.timestamp())
+    cut = next(
+        each for each in reversed(world.ledger.late + world.ledger.points) if each.stamp == point.summary.at.timestamp()
+    )
     found: dict[str, bytes] = {}
     for batch in point.batches():
         name = point.queues[batch.queue].saved.name
@@ -122,7 +125,9 @@ def _saved(world: World, loss: Loss) -> Cut | None:
     return point if point and not loss.removed.isdisjoint(point.entries.get(loss.queue, ())) else None
 
 
-def check_choice(world: World, cluster: Cluster, queue: str, outcome: Outcome, began: int) -> None:
+def check_choice(
+    world: World, cluster: Cluster, queue: str, outcome: Outcome, began: int, *, is_repeated: bool
+) -> None:
     """Judge a `restore --queue` without a time, which began at this place in the ledger's order."""
     losses = [loss for loss in world.ledger.losses if (loss.cluster, loss.queue) == (cluster.name, queue)]
     known = [loss for loss in losses if loss.is_known and loss.order < began]
@@ -146,7 +151,7 @@ def check_choice(world: World, cluster: Cluster, queue: str, outcome: Outcome, b
         each.cluster == cluster.name and each.arrived < point.arrived and exists(each) for each in world.ledger.points
     )
     require(point.cluster == cluster.name or not earlier_own, "RP10", f"{point.cluster}'s messages: {outcome.said}")
-    if world.writers[0] != cluster.name and "from this backup is unfinished" in outcome.said:
+    if "from this backup is unfinished" in outcome.said and point.stamp in outcome.marked and is_repeated:
         return  # Its first run was judged, and `check_completed` requires the same point.
     if not (named := _NAMES_A_LOSS.search(outcome.said)):
         require(
@@ -218,10 +223,26 @@ def check_kept(world: World) -> None:
         own = [point for point in world.ledger.points if point.place is place]
         wanted = own[-KEPT_POINTS:]
         if _is_exact(world, world.shop) and len({point.cluster for point in own}) == 1:
-            wanted += [_saved(world, loss) for loss in world.ledger.losses if loss.is_known]
+            saved = [(_saved(world, loss), loss.queue) for loss in world.ledger.losses if loss.is_known]
+            wanted += [point for point, queue in saved if point in own and not _is_repeated(own, point, queue)]
         for point in () if place.is_tampered else wanted:
             if point in own and not exists(point):
                 require(world.limit_bytes, "RP8", f"point {point.number} has expired")
+
+
+def _is_repeated(points: list[Cut], point: Cut, queue: str) -> bool:
+    """Tell whether a point is gone, but one that could not read the queue afterwards still has the same messages."""
+    if exists(point):
+        return False
+    expected = b"".join(entry.record for entry in point.entries[queue])
+    for later in filter(exists, takewhile(lambda each: queue not in each.entries, points[points.index(point) + 1 :])):
+        place = Place(later.place.name)  # The real one may be away.
+        place.share = later.place.share
+        opened = Repository(Connection(place, lambda _: None), KEY).point(later.number)
+        numbers = [number for number, held in enumerate(opened.queues) if held.saved.name == queue]
+        if b"".join(batch.records for batch in opened.batches(numbers)) == expected:
+            return True
+    return False
 
 
 def check_alive(world: World, since_seconds: float) -> None:

@@ -179,7 +179,7 @@ class Schedule:
             runs.append(world.restore(command, queues=(name,), at=at, add=True))
             self._trace(f"        restore {name}: {runs[-1].code}\n{runs[-1].said}")
             if at is None:
-                judge.check_choice(world, self.shop, name, runs[-1], began)
+                judge.check_choice(world, self.shop, name, runs[-1], began, is_repeated=len(runs) > 1)
 
         if rng.random() < 0.25:
             planned = world.restore(queues=(name,), at=at, plan=True)

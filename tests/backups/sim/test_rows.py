@@ -98,6 +98,24 @@ def test_a_replaced_cluster_continues_its_restore_although_its_last_points_have_
     assert (outcome.code, waiting(world.shop)) == (0, orders), outcome.said
 
 
+def test_a_restore_is_continued_although_its_time_would_now_choose_another_point(world):
+    orders = begin(world, 30)
+    world.shop.purge("orders")
+    world.shop.publish("orders", 5)
+    world.run(MINUTE)
+    world.shop.purge("orders")
+    world.run(2 * MINUTE)
+    at = utc(world.ledger.points[-1].stamp)
+    command = world.command()
+    command.at_step("write", command.kill, skipped=1)
+    world.restore(command, at=at, **UNDO)
+    world.run(25 * MINUTE)
+
+    outcome = world.restore(at=at, **UNDO)
+
+    assert (outcome.code, waiting(world.shop)) == (0, orders), outcome.said
+
+
 def test_a_rehearsal_keeps_its_point_for_as_long_as_it_runs(world):
     begin(world, 1)
     world.shop.publish("orders", 30)

@@ -9,7 +9,7 @@ from tests.backups.sim.schedule import run_seed
 SEARCHED_SEEDS = 600
 
 
-@pytest.mark.parametrize("seed", [*range(5), 1079])  # In the last, a repeated `--at` once chose another point.
+@pytest.mark.parametrize("seed", [*range(5), 11821, 11827])  # In the last two, a restore once could not be continued.
 def test_a_seed_keeps_the_promises(seed):
     run_seed(seed)
 

@@ -175,6 +175,7 @@ class Outcome:
     said: str
     written: list[tuple[str, bytes]]
     cluster: str
+    marked: list[float]  # the stamp that a restore has last marked as needed by then, if any
 
 
 class World:
@@ -348,7 +349,8 @@ class World:
             except RmqclusterError as error:
                 code = int(error.exit_code)
                 output.write(str(error))
-        return Outcome(code, output.getvalue(), process.cluster.written[before:], process.cluster.name)
+        cluster = process.cluster
+        return Outcome(code, output.getvalue(), cluster.written[before:], cluster.name, cluster.marked[-1:])
 
     @contextmanager
     def _as(self, process: Process) -> Iterator[None]:
