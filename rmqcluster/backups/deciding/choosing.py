@@ -189,7 +189,12 @@ class _Chooser:
             rescue
             for rescue in losses
             if rescue.at > last.at - INCIDENT_SECONDS
-            and (rescue is last or rescue.backup is None or refill(rescue.backup, rescue.queue) not in self.refills)
+            and (
+                rescue is last
+                or rescue.backup is None
+                or rescue.backup is self.begun
+                or refill(rescue.backup, rescue.queue) not in self.refills
+            )
         ]
         begun = [rescue for rescue in incident if self.begun and rescue.backup is self.begun]
         rescue = max(reversed(begun or incident), key=_weight)

@@ -124,8 +124,7 @@ def record_for(
     fresh = [loss for loss in unsettled(new.record, earlier) if not _is_before(new, loss)]
     witnesses = dict(earlier.witnesses)
     for loss in fresh:
-        witness = _last_before(loss, backups)
-        witnesses[loss.id] = WitnessRecord(witness.stamp, _listed_at(witness, loss)) if witness else WitnessRecord(None)
+        witnesses[loss.id] = _witness_record(loss, _last_before(loss, backups))
     # A loss stays as long as its witness, so that a clock which has jumped ahead forgets none that can be undone.
     losses = {
         loss.id: loss
@@ -140,6 +139,13 @@ def record_for(
         min(since, earlier.since) if backups and since <= backups[-1].stamp else since,
         {loss_id: witness for loss_id, witness in witnesses.items() if loss_id in largest},
     )
+
+
+def _witness_record(loss: PlacedLoss, witness: Candidate | None) -> WitnessRecord:
+    """A witness without that queue came before all of its log. So once it has expired, it hides no other host's."""
+    if witness is None:
+        return WitnessRecord(None)
+    return WitnessRecord(witness.stamp, 0 if _is_without(witness, loss) else _listed_at(witness, loss))
 
 
 def unsettled(known: LossRecord, earlier: LossRecord) -> list[PlacedLoss]:

@@ -67,6 +67,8 @@ class InstanceTurn:
         record = replace(self._own, since=self._unix_seconds())
         if earlier is not None:
             own = self._own
+            if self._seen is not None:  # Its clock may have been ahead, and it has been silent since then.
+                earlier = earlier.no_later_than(self._unix_seconds() - (self._monotonic() - self._seen[1]))
             record = replace(earlier, host=own.host, instance=own.instance, every_seconds=own.every_seconds)
             record = replace(record, is_yielding=False)
         with self._lock:

@@ -35,7 +35,7 @@ from tests.backups.sim.place import Connection, Place
 from tests.backups.sim.world import BATCH_MESSAGES, EVERY_SECONDS, KEPT_POINTS, KEY, Outcome, World, parsed_record
 
 _NAMES_A_LOSS = re.compile(r"(was purged|was deleted|had disappeared).*This is the last backup from before that")
-_DOUBTFUL = re.compile(r"up to (\d+) of its messages may have been consumed")
+_DOUBTFUL = re.compile(r"up to ([\d,]+) of its messages may have been consumed")
 SLACK_SECONDS = 45  # until the record is renewed, and the lease holder has read it
 
 
@@ -169,7 +169,7 @@ def check_choice(
         require(undone, "RP10", f"point {point.number} is not the last one before any loss: {outcome.said}")
     removed = set().union(*(loss.removed for loss in losses))
     consumed = sum(entry not in removed for entry in entries)
-    announced = int(match[1]) if (match := _DOUBTFUL.search(outcome.said)) else 0
+    announced = int(match[1].replace(",", "")) if (match := _DOUBTFUL.search(outcome.said)) else 0
     require(consumed <= announced, "RP10", f"{consumed} consumed messages come back: {outcome.said}")
 
 

@@ -7,9 +7,10 @@ from tests.backups.sim.plants import PLANTS
 from tests.backups.sim.schedule import run_seed
 
 SEARCHED_SEEDS = 600
+ONCE_FAILED = (11821, 11827, 13744, 14649, 15145, 15337)
 
 
-@pytest.mark.parametrize("seed", [*range(5), 11821, 11827])  # In the last two, a restore once could not be continued.
+@pytest.mark.parametrize("seed", [*range(5), *ONCE_FAILED])
 def test_a_seed_keeps_the_promises(seed):
     run_seed(seed)
 

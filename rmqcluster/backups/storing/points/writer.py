@@ -63,7 +63,10 @@ class PointWriter:
 
         A `listing` that the caller has just made saves its requests.
         """
+        was_labelled = listing is not None and listing.is_labelled
         listing, sizes = self._upkeep.abandon_unfinished(listing)
+        if was_labelled and not listing.is_labelled:  # A share was unmounted, and this is its mount point.
+            raise objects.Damaged(self._storage, objects.LABEL, "has vanished while a point was being begun")
         if max((point.number for point in listing.points), default=0) <= max(self._expected, default=0):
             self._vanished |= self._expected - {number for number, found in listing.findings.items() if found}
         self._expected = set()
