@@ -178,7 +178,7 @@ def test_a_purge_deletes_nothing_as_a_plan_or_without_consent(operator: Operator
 
     operator.run(f"messages export {QUEUE} left.jsonl --remove")
     assert operator.read_messages("left.jsonl") == ["kept"]
-    assert (set(plan), plan["outcome"]) == ({"outcome", "queues"}, "planned")
+    assert (set(plan), plan["outcome"]) == ({"outcome", "queues", "point", "warnings"}, "planned")
     assert QUEUE in str(plan["queues"])
 
 

@@ -16,6 +16,7 @@ from rmqcluster.cli.jobs import MODULES
 from rmqcluster.cli.main import cli
 from rmqcluster.cli.swarm import changes
 from rmqcluster.deploy.swarm.deploy.inside import Inside
+from rmqcluster.operate.purge_point import without_point
 from rmqcluster.operate.targets import stack_commands
 from rmqcluster.operate.targets.stack import StackTarget
 from tests.support.common import PATIENCE_SECONDS
@@ -190,7 +191,7 @@ def test_a_printed_command_keeps_its_names_on_the_way_into_the_stack(passed, nam
 def test_a_question_names_the_stack(deployed: EngineServer, run: Run, monkeypatch, command: str) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
     monkeypatch.setattr(changes, "deployed_members", lambda _: ["rabbitmq1"])
-    monkeypatch.setattr(StackTarget, "ask", lambda *_: {"text": "", "queues": []})
+    monkeypatch.setattr(StackTarget, "ask", lambda *_: {"text": "", "queues": [], **without_point("there is none")})
 
     code, _, err = run(*command.split(), **deployed.environment)
 
