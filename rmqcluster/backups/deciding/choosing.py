@@ -100,6 +100,8 @@ def for_queues(
     if any(offer.backup is not backup for offer in offers):
         raise refusal(f"the messages of {_names(chosen)} are in different backups. Restore one queue at a time")
     lines = [*(line for offer in offers for line in offer.lines), *list(chooser.notes(backup, chosen))[:NOTES_MAX]]
+    if begun is not None and chooser.begun is None:
+        lines.append("note: an earlier restore is unfinished, and its backup is gone. This does not complete it")
     if backup.cluster_id not in own_ids:
         lines.append(f"note: this is the backup of another cluster, {printable(backup.cluster_id[:8])}")
     lost_since = {rescue.queue for rescue in found if chooser.follows(rescue, backup)}
@@ -151,7 +153,8 @@ class _Chooser:
         named = [rescue for rescue in losses if rescue.loss and int(rescue.at) == until.timestamp()]
         if any(rescue.backup for rescue in named) or (named and not _of_second(self.backups, until)):
             return self._before(named, queues)
-        if self.begun and self.begun.at <= until and not _of_second(self.backups, until):
+        is_too_early = all(backup.at > until for backup in self.backups)
+        if self.begun and (self.begun.at <= until or is_too_early) and not _of_second(self.backups, until):
             return self._continued(self.begun, queues)  # The backup that this time chose may have expired since.
         backup = last_until(self.backups, until)
         if _total(backup, queues):
@@ -186,10 +189,19 @@ class _Chooser:
             rescue
             for rescue in losses
             if rescue.at > last.at - INCIDENT_SECONDS
-            and (rescue is last or rescue.backup is None or refill(rescue.backup, rescue.queue) not in self.refills)
+            and (
+                rescue is last
+                or rescue.backup is None
+                or rescue.backup is self.begun
+                or refill(rescue.backup, rescue.queue) not in self.refills
+            )
         ]
         begun = [rescue for rescue in incident if self.begun and rescue.backup is self.begun]
         rescue = max(reversed(begun or incident), key=_weight)
+        # What made it the witness may have expired since: another host's point, or the record of a replaced cluster.
+        is_forgotten = rescue.witness is None or any(other.second_best is self.begun for other in incident)
+        if self.begun and not begun and is_forgotten:
+            return self._continued(self.begun, queues)
         if rescue.backup is None:
             other = rescue.second_best or self._last_with_messages(queues)
             if other is None:

@@ -124,8 +124,7 @@ def record_for(
     fresh = [loss for loss in unsettled(new.record, earlier) if not _is_before(new, loss)]
     witnesses = dict(earlier.witnesses)
     for loss in fresh:
-        witness = _last_before(loss, backups)
-        witnesses[loss.id] = WitnessRecord(witness.stamp, _listed_at(witness, loss)) if witness else WitnessRecord(None)
+        witnesses[loss.id] = _witness_record(loss, _last_before(loss, backups))
     # A loss stays as long as its witness, so that a clock which has jumped ahead forgets none that can be undone.
     losses = {
         loss.id: loss
@@ -140,6 +139,13 @@ def record_for(
         min(since, earlier.since) if backups and since <= backups[-1].stamp else since,
         {loss_id: witness for loss_id, witness in witnesses.items() if loss_id in largest},
     )
+
+
+def _witness_record(loss: PlacedLoss, witness: Candidate | None) -> WitnessRecord:
+    """A witness without that queue came before all of its log. So once it has expired, it hides no other host's."""
+    if witness is None:
+        return WitnessRecord(None)
+    return WitnessRecord(witness.stamp, 0 if _is_without(witness, loss) else _listed_at(witness, loss))
 
 
 def unsettled(known: LossRecord, earlier: LossRecord) -> list[PlacedLoss]:
@@ -174,6 +180,8 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
 
 def _latest(loss: PlacedLoss, lasts: Sequence[Candidate]) -> Candidate | None:
     """Return the latest of several series' last backups. They are in the order of their hosts' clocks."""
+    if any(_is_same_queue(backup, loss) for backup in lasts):  # One without that queue is from before it was declared.
+        lasts = [backup for backup in lasts if not _is_without(backup, loss)]
     if lasts and _listed_at(lasts[-1], loss) is not None:
         return max(reversed(lasts), key=lambda backup: _listed_at(backup, loss) or 0)
     return lasts[-1] if lasts else None
@@ -184,10 +192,9 @@ def _last_before(loss: PlacedLoss, series: Sequence[Candidate]) -> Candidate | N
     is_past = has_existed = False
     for backup in series:
         is_before = _is_before(backup, loss)
-        is_same = _is_same_queue(backup, loss)
-        if has_existed and backup.queues is not None and (is_same is False or _saved(backup, loss) is None):
+        if has_existed and _is_without(backup, loss):
             is_before = False  # That queue is gone, whether or not the brokers had reported it yet.
-        has_existed = has_existed or bool(is_same)
+        has_existed = has_existed or bool(_is_same_queue(backup, loss))
         is_past = (is_past or loss.id in backup.loss_ids) if is_before is None else not is_before
         if not is_past and (is_before or backup.is_watched or backup.stamp < loss.at):
             last = backup
@@ -213,6 +220,11 @@ def _saved(backup: Candidate, loss: PlacedLoss) -> SavedQueue | None:
 def _is_same_queue(backup: Candidate, loss: PlacedLoss) -> bool | None:
     saved = _saved(backup, loss)
     return not set(saved.replicas).isdisjoint(loss.replicas) if saved and saved.replicas and loss.replicas else None
+
+
+def _is_without(backup: Candidate, loss: PlacedLoss) -> bool:
+    """Tell whether the queue that had the loss is known not to have existed at this backup."""
+    return backup.queues is not None and (_saved(backup, loss) is None or _is_same_queue(backup, loss) is False)
 
 
 def _listed_at(backup: Candidate, loss: PlacedLoss) -> int | None:

@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from rmqcluster.backups.model.contents import NEEDED_PARAMETER
 from rmqcluster.backups.model.held import ROW, ROW_COUNT
 from rmqcluster.backups.reading import brokers, definitions
 from rmqcluster.broker.definitions.reading import identity
@@ -37,12 +38,14 @@ class Cluster:
         self.rows: dict[str, list[dict]] = {"users": [{"name": "admin", "tags": []}], "vhosts": [{"name": "/"}]}
         self.parameters: dict[str, object] = {"rmqcluster": {"cluster_id": name}}
         self.points_record = ""
+        self.point_request = ""
         self.classic_messages: int | None = 0  # of the queue CLASSIC; None while its member is dead
         self.is_reachable = True
         self.skew_seconds = 0.0
         self.places_losses = True  # The detector of an earlier release knows neither replicas nor indexes.
         self.lag_seconds = 0.0  # until the detector reports a loss
         self.written: list[tuple[str, bytes]] = []  # by restores
+        self.marked: list[float] = []  # the stamps of the points that they have said they need
         self._ledger = ledger
         self._rng = rng
         self._true_seconds = true_seconds
@@ -102,6 +105,9 @@ class Cluster:
         if removed or row:
             self._ledger.losses.append(Loss(self.name, name, order, set(removed), row, is_known=row is not None))
 
+    def parameter_rows(self) -> list[dict]:
+        return [{"name": name, "value": value} for name, value in self.parameters.items()]
+
     def export(self) -> dict:
         kinds = dict.fromkeys(self.queues, "quorum") | {CLASSIC: "classic"}
         names = [{"vhost": "/", "name": name, "durable": True, "auto_delete": False} for name in kinds]
@@ -109,7 +115,7 @@ class Cluster:
             "rabbitmq_version": VERSION,
             **self.rows,
             "queues": [row | {"arguments": {"x-queue-type": kinds[row["name"]]}} for row in names],
-            "global_parameters": [{"name": name, "value": value} for name, value in self.parameters.items()],
+            "global_parameters": self.parameter_rows(),
         }
         queues = [{"vhost": "/", "name": name, "type": kind, "members": [NODE]} for name, kind in kinds.items()]
         found = {"definitions": rows, "queues": queues, "nodes": {NODE: True}, "internal_exchanges_included": True}
@@ -122,6 +128,7 @@ class Cluster:
                     self.declare(row["name"])
                 elif section == "global_parameters":
                     self.parameters[row["name"]] = row["value"]
+                    self.marked += row["value"].values() if row["name"] == NEEDED_PARAMETER else ()
                 else:
                     others = [
                         old for old in self.rows.get(section, ()) if identity(section, old) != identity(section, row)

@@ -8,6 +8,7 @@ RP7  A local volume keeps its bound.
 RP8  The last points stay, and so does the last one before a loss. Only the bound removes them, with a warning.
 RP9  A restore that is repeated brings all messages of its point, and few of them twice.
 RP10 A loss is undone from this cluster's last point before it, and the plan names what may have been consumed.
+     Our own purge has a point with all that it removes, or warns.
 RP11 Only a takeover makes another cluster the writer, or starts shovels there.
 RP12 What is listed can be restored, and the status names points that are lost or have stopped.
 
@@ -18,6 +19,8 @@ import json
 import re
 from collections import Counter
 from datetime import UTC, datetime
+from functools import lru_cache
+from itertools import takewhile
 
 from rmqcluster.backups.storing.points.objects import point_name
 from rmqcluster.backups.storing.points.repository import Repository
@@ -28,11 +31,11 @@ from rmqcluster.cluster.status.backups import LATE_SECONDS, gap_words
 from rmqcluster.errors import CommandFailed
 from tests.backups.sim.cluster import CLASSIC, RECORD_BYTES, Cluster
 from tests.backups.sim.ledger import Cut, Loss, Violation, require
-from tests.backups.sim.place import Connection
+from tests.backups.sim.place import Connection, Place
 from tests.backups.sim.world import BATCH_MESSAGES, EVERY_SECONDS, KEPT_POINTS, KEY, Outcome, World, parsed_record
 
 _NAMES_A_LOSS = re.compile(r"(was purged|was deleted|had disappeared).*This is the last backup from before that")
-_DOUBTFUL = re.compile(r"up to (\d+) of its messages may have been consumed")
+_DOUBTFUL = re.compile(r"up to ([\d,]+) of its messages may have been consumed")
 SLACK_SECONDS = 45  # until the record is renewed, and the lease holder has read it
 
 
@@ -44,16 +47,32 @@ def source_of(world: World, outcome: Outcome) -> Cut | None:
     """Return the point that a restore has named as its backup."""
     records = set(outcome.written)
 
-    def likelihood(point: Cut) -> tuple[bool, bool, int]:
-        """Two clusters or two instances may have made a point in the same second."""
+    def likelihood(point: Cut) -> tuple[bool, bool, bool, int]:
+        """Two clusters, two instances or a clock that was set back may have made a point in the same second."""
         saved = {(queue, entry.record) for queue, entries in point.entries.items() for entry in entries}
-        return records <= saved, point.cluster == outcome.cluster, point.arrived
+        return records <= saved, point.stamp in outcome.marked, point.cluster == outcome.cluster, point.arrived
 
-    for point in sorted(world.ledger.points, key=likelihood, reverse=True):
-        moment = in_both_zones(datetime.fromtimestamp(point.stamp, UTC))
-        if f"The backup is the point of {moment}, in {point.place.name}." in outcome.said:
-            return point
-    return None
+    named = (
+        point
+        for point in world.ledger.points
+        if f"The backup is the point of {_moment(point.stamp)}, in {point.place.name}." in outcome.said
+    )
+    return max(named, key=likelihood, default=None)
+
+
+@lru_cache(maxsize=256)
+def _moment(stamp: float) -> str:
+    return in_both_zones(datetime.fromtimestamp(stamp, UTC))
+
+
+def check_protected(world: World, queue: str, answer: dict, began: int) -> None:
+    """Judge what `purge` has said about its point. It asked at this place in the ledger's order."""
+    if answer["warnings"]:
+        return
+    made = [point for point in world.ledger.points if point.number == answer["point"] and point.began > began]
+    require(made, "RP10", f"point {answer['point']} has not begun after the request")
+    ready = {entry for entry in world.shop.queues[queue].ready if entry.order < began}
+    require(ready <= set(made[-1].entries.get(queue, ())), "RP10", f"point {answer['point']} lacks {queue} in silence")
 
 
 def check_listed_points(world: World) -> None:
@@ -74,7 +93,9 @@ def check_listed_points(world: World) -> None:
 
 
 def _check_contents(world: World, point) -> None:
-    cut = next(each for each in reversed(world.ledger.points) if each.stamp == point.summary.at.timestamp())
+    cut = next(
+        each for each in reversed(world.ledger.late + world.ledger.points) if each.stamp == point.summary.at.timestamp()
+    )
     found: dict[str, bytes] = {}
     for batch in point.batches():
         name = point.queues[batch.queue].saved.name
@@ -104,7 +125,9 @@ def _saved(world: World, loss: Loss) -> Cut | None:
     return point if point and not loss.removed.isdisjoint(point.entries.get(loss.queue, ())) else None
 
 
-def check_choice(world: World, cluster: Cluster, queue: str, outcome: Outcome, began: int) -> None:
+def check_choice(
+    world: World, cluster: Cluster, queue: str, outcome: Outcome, began: int, *, is_repeated: bool
+) -> None:
     """Judge a `restore --queue` without a time, which began at this place in the ledger's order."""
     losses = [loss for loss in world.ledger.losses if (loss.cluster, loss.queue) == (cluster.name, queue)]
     known = [loss for loss in losses if loss.is_known and loss.order < began]
@@ -128,6 +151,8 @@ def check_choice(world: World, cluster: Cluster, queue: str, outcome: Outcome, b
         each.cluster == cluster.name and each.arrived < point.arrived and exists(each) for each in world.ledger.points
     )
     require(point.cluster == cluster.name or not earlier_own, "RP10", f"{point.cluster}'s messages: {outcome.said}")
+    if "from this backup is unfinished" in outcome.said and point.stamp in outcome.marked and is_repeated:
+        return  # Its first run was judged, and `check_completed` requires the same point.
     if not (named := _NAMES_A_LOSS.search(outcome.said)):
         require(
             not (known and is_exact) or "had lost most" in outcome.said, "RP10", f"no loss is named: {outcome.said}"
@@ -144,7 +169,7 @@ def check_choice(world: World, cluster: Cluster, queue: str, outcome: Outcome, b
         require(undone, "RP10", f"point {point.number} is not the last one before any loss: {outcome.said}")
     removed = set().union(*(loss.removed for loss in losses))
     consumed = sum(entry not in removed for entry in entries)
-    announced = int(match[1]) if (match := _DOUBTFUL.search(outcome.said)) else 0
+    announced = int(match[1].replace(",", "")) if (match := _DOUBTFUL.search(outcome.said)) else 0
     require(consumed <= announced, "RP10", f"{consumed} consumed messages come back: {outcome.said}")
 
 
@@ -157,6 +182,10 @@ def check_completed(world: World, runs: list[Outcome], queues: list[str] | None,
     begun = next((run for run in runs if run.written), None)
     point = begun and source_of(world, begun)
     if point is None or point.place.is_tampered:
+        return
+    # A restore's mark is in its own cluster, where a successor that expires the points cannot see it.
+    if not exists(point) and world.writers[0] != begun.cluster and len(runs) > 1:
+        require(runs[-1].code or "its backup is gone" in runs[-1].said, promise, f"it is not said: {runs[-1].said}")
         return
     require(runs[-1].code == 0, promise, f"a restore from point {point.number} cannot be completed: {runs[-1].said}")
     written = Counter(row for run in runs for row in run.written)
@@ -194,10 +223,26 @@ def check_kept(world: World) -> None:
         own = [point for point in world.ledger.points if point.place is place]
         wanted = own[-KEPT_POINTS:]
         if _is_exact(world, world.shop) and len({point.cluster for point in own}) == 1:
-            wanted += [_saved(world, loss) for loss in world.ledger.losses if loss.is_known]
+            saved = [(_saved(world, loss), loss.queue) for loss in world.ledger.losses if loss.is_known]
+            wanted += [point for point, queue in saved if point in own and not _is_repeated(own, point, queue)]
         for point in () if place.is_tampered else wanted:
             if point in own and not exists(point):
                 require(world.limit_bytes, "RP8", f"point {point.number} has expired")
+
+
+def _is_repeated(points: list[Cut], point: Cut, queue: str) -> bool:
+    """Tell whether a point is gone, but one that could not read the queue afterwards still has the same messages."""
+    if exists(point):
+        return False
+    expected = b"".join(entry.record for entry in point.entries[queue])
+    for later in filter(exists, takewhile(lambda each: queue not in each.entries, points[points.index(point) + 1 :])):
+        place = Place(later.place.name)  # The real one may be away.
+        place.share = later.place.share
+        opened = Repository(Connection(place, lambda _: None), KEY).point(later.number)
+        numbers = [number for number, held in enumerate(opened.queues) if held.saved.name == queue]
+        if b"".join(batch.records for batch in opened.batches(numbers)) == expected:
+            return True
+    return False
 
 
 def check_alive(world: World, since_seconds: float) -> None:

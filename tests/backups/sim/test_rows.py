@@ -61,6 +61,86 @@ def test_a_local_volume_never_makes_room_with_the_point_that_is_being_restored(l
     assert len(local.ledger.points[-1].entries["orders"]) == 170, "the restored queue is saved again"
 
 
+def test_a_host_whose_clock_is_ahead_does_not_hide_the_point_of_a_queue_that_was_declared_later(local):
+    local.skews["a"] = 600
+    begin(local, 1)
+    local.instances[0].kill()
+    local.shop.publish("mails", 5)
+    local.start("b")
+    local.run(2 * MINUTE)
+    local.shop.delete("mails")
+    local.run(MINUTE)
+
+    outcome = local.restore(queues=("mails",))
+
+    assert (outcome.code, len(outcome.written)) == (0, 5), outcome.said
+
+
+def test_a_replaced_cluster_continues_its_restore_although_its_last_points_have_expired(world):
+    begin(world, 20)
+    world.shop.purge("orders")
+    world.shop.publish("orders", 40)
+    orders = waiting(world.shop)
+    world.run(MINUTE)
+    world.shop.delete("orders")
+    world.run(MINUTE)
+    copy = world.new_cluster("copy")
+    world.writers.append("copy")
+    world.restore(world.command(copy), take_over=True)
+    world.start("c", copy)
+    command = world.command()
+    command.at_step("write", command.kill, skipped=1)
+    world.restore(command, **UNDO)
+    world.run(12 * MINUTE)
+
+    outcome = world.restore(**UNDO)
+
+    assert (outcome.code, waiting(world.shop)) == (0, orders), outcome.said
+
+
+def test_a_restore_is_continued_although_its_time_would_now_choose_another_point(world):
+    orders = begin(world, 30)
+    world.shop.purge("orders")
+    world.shop.publish("orders", 5)
+    world.run(MINUTE)
+    world.shop.purge("orders")
+    world.run(2 * MINUTE)
+    at = utc(world.ledger.points[-1].stamp)
+    command = world.command()
+    command.at_step("write", command.kill, skipped=1)
+    world.restore(command, at=at, **UNDO)
+    world.run(25 * MINUTE)
+
+    outcome = world.restore(at=at, **UNDO)
+
+    assert (outcome.code, waiting(world.shop)) == (0, orders), outcome.said
+
+
+def test_a_rehearsal_keeps_its_point_for_as_long_as_it_runs(world):
+    begin(world, 1)
+    world.shop.publish("orders", 30)
+    world.run(MINUTE)
+    rehearsed = world.ledger.points[-1]
+    world.shop.consume("orders", 31)
+    command = world.command()
+    command.at_step("rehearse", partial(world.run, 6 * MINUTE))
+
+    outcome = world.restore(command, rehearse=True)
+
+    assert (outcome.code, judge.exists(rehearsed)) == (0, True), outcome.said
+    world.run(MINUTE)
+    assert not judge.exists(rehearsed)
+
+
+def test_a_rehearsal_needs_no_running_cluster(world):
+    begin(world, 30)
+    world.shop.is_reachable = False
+
+    outcome = world.restore(rehearse=True)
+
+    assert (outcome.code, "may expire meanwhile" in outcome.said) == (0, True)
+
+
 def test_a_restore_that_is_given_up_no_longer_keeps_its_point(world):
     begin(world, 1)
     world.shop.publish("orders", 30)

@@ -5,16 +5,17 @@ import inspect
 import io
 import random
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
 from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import lru_cache, partial
+from itertools import takewhile
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from rmqcluster.backups import point_now
 from rmqcluster.backups.deciding import expiry
 from rmqcluster.backups.deciding.turn import InstanceTurn
 from rmqcluster.backups.model import held
@@ -24,17 +25,19 @@ from rmqcluster.backups.restoring import batch_source, message_requests, sources
 from rmqcluster.backups.service import access, maker
 from rmqcluster.backups.service.loop import BackupService
 from rmqcluster.backups.service.settings import BackupServiceSettings
-from rmqcluster.backups.storing.points import checking, draft, objects, packs, point
+from rmqcluster.backups.storing.points import checking, draft, manifests, object_reader, objects, packs, point
 from rmqcluster.base import parallel
 from rmqcluster.base.config.settings import Secret
+from rmqcluster.base.retry import Retry
 from rmqcluster.cli.maintain import backup, backup_site, restore, restore_progress, wanted_backup
-from rmqcluster.cluster.core.points import PointsRecord
+from rmqcluster.cluster.core.points import POINTS_PARAMETER, REQUEST_PARAMETER, PointsRecord
 from rmqcluster.cluster.core.risks import BackupFacts
 from rmqcluster.cluster.status import backups as status
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.deploy.backups.keys import Undecryptable
 from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.errors import RmqclusterError
+from rmqcluster.operate import purge_point
 from tests.backups.sim.cluster import NODE, Brokers, Cluster
 from tests.backups.sim.ledger import Cut, Ledger, require
 from tests.backups.sim.place import Connection, Place
@@ -55,9 +58,13 @@ _SMALL = (
     (leader_reports, "MERGED_PARTS_MIN", 3),
     (held, "BATCH_MESSAGES", BATCH_MESSAGES),
     (batch_source, "_JOINED_MESSAGES", BATCH_MESSAGES),
+    (point_now, "POLL_SECONDS", 3),
     (cut, "RETRY_SECONDS", 0),
     (cut, "PAUSE_SECONDS", 0),
 )
+# Every command reads the same objects again. These functions are pure, so each runs only once for the same bytes.
+_REMEMBERED = ((objects, "unsealed"), (object_reader, "unsealed"), (objects, "is_ours"), (objects, "number_of"))
+_RESTORE = inspect.getclosurevars(inspect.unwrap(restore.restore.callback)).nonlocals["function"]
 
 
 class Killed(BaseException):
@@ -149,6 +156,9 @@ class Access(access.BrokerAccess):
         text = self._process.brokers.reached("read the record").points_record
         return text, parsed_record(text)
 
+    def point_request(self):
+        return self._process.brokers.reached("read the request").point_request
+
     def swap(self, expected, record):
         cluster = self._process.brokers.reached("swap")
         if cluster.points_record == expected or f'"{record.instance}"' in cluster.points_record:
@@ -156,7 +166,7 @@ class Access(access.BrokerAccess):
         return parsed_record(cluster.points_record)
 
     def _global_parameters(self):
-        return self._process.brokers.reached("read parameters").export()["definitions"]["global_parameters"]
+        return self._process.brokers.reached("read parameters").parameter_rows()
 
 
 @dataclass
@@ -165,6 +175,7 @@ class Outcome:
     said: str
     written: list[tuple[str, bytes]]
     cluster: str
+    marked: list[float]  # the stamp that a restore has last marked as needed by then, if any
 
 
 class World:
@@ -207,9 +218,14 @@ class World:
         with pytest.MonkeyPatch.context() as patch:
             for module, name, value in _SMALL:
                 patch.setattr(module, name, value)
-            patch.setattr(parallel, "begin", _at_once)
+            for module, name in _REMEMBERED:
+                patch.setattr(module, name, lru_cache(maxsize=None)(getattr(module, name)))
+            patch.setattr(manifests, "decode", partial(_decoded, manifests.decode, {}))
+            patch.setattr(parallel, "begin", _AtOnce)
             patch.setattr(BackupService, "_renewing", lambda _: nullcontext())
             patch.setattr(objects, "secrets", SimpleNamespace(token_hex=lambda size: names.randbytes(size).hex()))
+            patch.setattr(point_now, "secrets", objects.secrets)
+            patch.setattr(point_now, "Retry", partial(Retry, sleep=self.run, monotonic=lambda: self.now))
             patch.setattr(checking, "random", SimpleNamespace(shuffle=names.shuffle))
             patch.setattr(maker, "datetime", SimpleNamespace(now=begin_cut))
             patch.setattr(brokers, "datetime", clock(lambda: current().cluster.clock()))
@@ -259,13 +275,24 @@ class World:
         )
         attempt = process.brokers.cut
         if is_point and place.is_mounted and attempt and not attempt.arrived:
+            attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
+            attempt.arrived = self.ledger.next()
+            if any(other > name for other in place.share if other.startswith(objects.POINTS)):
+                self.ledger.late.append(attempt)
+                return
+            if cluster not in self.writers and self._has_lost_its_successors(place, cluster):
+                self.writers[0] = cluster
             require(cluster in self.writers, "RP11", f"{cluster} has written {name} without a takeover")
             if cluster != self.writers[0]:
                 self.writers = self.writers[1:]
                 self.writers.sort(key=lambda writer: writer != cluster)
-            attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
-            attempt.arrived = self.ledger.next()
             self.ledger.points.append(attempt)
+
+    def _has_lost_its_successors(self, place: Place, cluster: str) -> bool:
+        """Only its successor's points tell a cluster that it was replaced, so nothing does once all are destroyed."""
+        later = list(takewhile(lambda point: point.cluster != cluster, reversed(self.ledger.points)))
+        is_former = len(later) < len(self.ledger.points)
+        return is_former and all(objects.point_name(point.number) in place.harmed for point in later)
 
     def command(self, cluster: Cluster | None = None) -> Process:
         """Return the process for one call of `restore` or `list_points`, so that it can be given interruptions."""
@@ -273,14 +300,31 @@ class World:
 
     def restore(self, process: Process | None = None, **options: object) -> Outcome:
         defaults = dict.fromkeys(("file", "at", "only")) | dict.fromkeys(("plan", "skip_refused", "as_json"), False)
-        run = inspect.getclosurevars(inspect.unwrap(restore.restore.callback)).nonlocals["function"]
-        return self._call(process, lambda deployment: run(deployment, yes=True, **defaults | options))
+        return self._call(process, lambda deployment: _RESTORE(deployment, yes=True, **defaults | options))
 
     def list_points(self) -> Outcome:
         def call(deployment):
             return backup._list_points(deployment, deployment.backup_keys(), None, QueueChoice(), as_json=True)
 
         return self._call(None, call)
+
+    def protect(self, queue: str) -> dict:
+        """Do what `purge` does before it removes a queue's messages. The instances run while it waits."""
+
+        def rows(_path: str) -> list[dict]:
+            cluster = process.brokers.reached("read parameters")
+            values = {POINTS_PARAMETER: cluster.points_record, REQUEST_PARAMETER: cluster.point_request}
+            return [{"name": name, "value": value} for name, value in values.items()]
+
+        def send(_method: str, _path: str, document: dict) -> None:
+            process.brokers.reached("request").point_request = document["value"]
+            for instance in self.instances:
+                if instance.cluster is self.shop and instance.service._turn.record:  # A standby does not watch.
+                    instance.due = min(instance.due, self.now)
+
+        process = self.command()
+        entries = [{"vhost": "/", "name": queue, "type": "quorum", "outcome": "planned"}]
+        return purge_point.protect(SimpleNamespace(rows=rows, send=send), entries, lambda _: None, only_plan=False)
 
     def status(self, cluster: Cluster | None = None):
         """Return what the status says about points, and its risks by their kind."""
@@ -305,7 +349,8 @@ class World:
             except RmqclusterError as error:
                 code = int(error.exit_code)
                 output.write(str(error))
-        return Outcome(code, output.getvalue(), process.cluster.written[before:], process.cluster.name)
+        cluster = process.cluster
+        return Outcome(code, output.getvalue(), cluster.written[before:], cluster.name, cluster.marked[-1:])
 
     @contextmanager
     def _as(self, process: Process) -> Iterator[None]:
@@ -332,8 +377,14 @@ class World:
             }
             return {"answer": answers[request.verb]()}
 
+        def rehearse(_request, operator):
+            process.step("rehearse")
+            while operator.read():
+                pass
+            return {"refused": [], "queues": []}
+
         return SimpleNamespace(
-            target=SimpleNamespace(ask=ask),
+            target=SimpleNamespace(ask=ask, ask_apart=rehearse),
             task_database=lambda: "there is none",
             backup_keys=lambda: SimpleNamespace(points=KEY),
             backup_destination=lambda: None if self.limit_bytes else SHARE,
@@ -346,10 +397,24 @@ def utc(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def _at_once(work: Callable, item: object) -> Future:
-    future: Future = Future()
-    try:
-        future.set_result(work(item))
-    except Exception as error:
-        future.set_exception(error)
-    return future
+def _decoded(decode: Callable, known: dict, content: bytes, name: str, place: object) -> object:
+    """The place is only for errors, which are not remembered."""
+    if (content, name) not in known:
+        known[content, name] = decode(content, name, place)
+    return known[content, name]
+
+
+class _AtOnce:
+    """A future whose work is done when it is made."""
+
+    def __init__(self, work: Callable, item: object) -> None:
+        self._error = None
+        try:
+            self._value = work(item)
+        except Exception as error:
+            self._error = error
+
+    def result(self) -> object:
+        if self._error is not None:
+            raise self._error
+        return self._value
