@@ -74,6 +74,41 @@ class DirectoryStorage:
 
         self._run(f"delete {name} from", unlink)
 
+    def below(self, folder: str) -> "DirectoryStorage":
+        """Return the storage in one of this one's folders."""
+        return DirectoryStorage(self._path / folder, self._disks)
+
+    def duplicate(self, name: str, new_name: str) -> None:
+        """Give an object a second name, unless that is taken. It needs no room if the file system has hard links."""
+
+        def link(_: CallProgress) -> bool:
+            target = self._path / new_name
+            _create(target.parent)
+            try:
+                with suppress(FileExistsError):
+                    target.hardlink_to(self._path / name)
+            except OSError as error:
+                if error.errno not in _NO_LINKS:
+                    raise
+                return False
+            sync_directory(target.parent)
+            return True
+
+        if not self._run(f"write {new_name} to", link) and (data := self.get(name)) is not None:
+            self.put_if_absent(new_name, data)
+
+    def delete_folder(self, folder: str) -> None:
+        """Delete a folder with all that is in it, if it exists."""
+
+        def remove(progress: CallProgress) -> None:
+            for parent, _, files in os.walk(self._path / folder, topdown=False):
+                for file in files:
+                    Path(parent, file).unlink()
+                    progress.step()
+                Path(parent).rmdir()
+
+        self._run(f"delete {folder} from", remove)
+
     def discard_unfinished(self) -> None:
         for name in self.list(UNFINISHED):
             if is_temporary(Path(name).name):

@@ -1,4 +1,4 @@
-"""Reads the points in a directory on another host, through a program's input and output.
+"""Reads the points in a directory on another host, through a program's input and output, or a connection.
 
     python -m MODULE listen DIRECTORY   answers each connection to PORT that begins with the token in TOKEN_VARIABLE
     python -m MODULE relay ADDRESS      connects its standard input and output to such a listener
@@ -7,6 +7,7 @@ A request is a line of JSON. So is its answer, which an object's bytes may follo
 nothing can be written. This needs no compiled library.
 """
 
+import errno
 import hmac
 import json
 import os
@@ -16,8 +17,9 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from io import BufferedIOBase
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -35,20 +37,30 @@ CONNECT_SECONDS = 10.0
 IDLE_SECONDS = 300.0  # a listener ends after this time without a connection, in case its command was killed
 CHUNK_BYTES = 2**20
 LINE_BYTES_MAX = 4096
+CONNECTIONS_MAX = 64
+Verbs = Mapping[str, Callable[[Any], dict[str, Any]]]  # further requests, and what answers each; may raise ValueError
 
 
 class PipedStorage:
-    """See `ReadableStorage`. It starts `argv` on first use, and again after a failure. `name` says where that reads."""
+    """See `ReadableStorage`. It opens its channel on first use, and again after a failure. `name` is its address."""
 
-    def __init__(
-        self, name: str, argv: Sequence[str], environment: Mapping[str, str], silence_seconds: float = SILENCE_SECONDS
-    ) -> None:
+    def __init__(self, name: str, open_channel: Callable[[], "_Channel"]) -> None:
         self._name = name
-        self._argv = argv
-        self._environment = environment
-        self._silence_seconds = silence_seconds
+        self._open_channel = open_channel
         self._lock = threading.Lock()
-        self._program: _Program | None = None
+        self._channel: _Channel | None = None
+
+    @classmethod
+    def through(
+        cls, name: str, argv: Sequence[str], environment: Mapping[str, str], silence_seconds: float = SILENCE_SECONDS
+    ) -> "PipedStorage":
+        """Return the storage that this program serves."""
+        return cls(name, partial(_Program, argv, environment, silence_seconds))
+
+    @classmethod
+    def connected(cls, name: str, address: tuple[str, int], token: str) -> "PipedStorage":
+        """Return the storage that the listener at this address serves."""
+        return cls(name, partial(_Connection, address, token))
 
     def __str__(self) -> str:
         return self._name
@@ -60,19 +72,23 @@ class PipedStorage:
     def list(self, folder: str) -> dict[str, int]:
         return dict(self._ask("list", folder)[0]["sizes"])
 
-    def close(self) -> None:
-        if self._program is not None:
-            self._program.close()
-        self._program = None
+    def request(self, verb: str, argument: object) -> dict[str, Any]:
+        """Return the answer to one of the listener's further `Verbs`."""
+        return self._ask(verb, argument)[0]
 
-    def _ask(self, verb: str, name: str) -> tuple[dict[str, Any], bytes]:
+    def close(self) -> None:
+        if self._channel is not None:
+            self._channel.close()
+        self._channel = None
+
+    def _ask(self, verb: str, argument: object) -> tuple[dict[str, Any], bytes]:
         with self._lock, ExitStack() as on_failure:
             on_failure.callback(self.close)  # The rest of an answer must not be taken for the next one.
             try:
-                self._program = self._program or _Program(self._argv, self._environment, self._silence_seconds)
-                answer, content = self._program.exchange([verb, name])
+                self._channel = self._channel or self._open_channel()
+                answer, content = self._channel.exchange([verb, argument])
             except (OSError, ValueError) as error:
-                last_words = self._program.last_words() if self._program else ""
+                last_words = self._channel.last_words() if self._channel else ""
                 raise StorageFailed(f"{self} cannot be read: {last_words or error}") from error
             on_failure.pop_all()
         if "error" in answer:
@@ -100,28 +116,19 @@ class AbsentStorage:
         """Do nothing, since nothing was opened."""
 
 
-class _Program(ExitStack):
-    """A running program that answers requests. Its methods raise OSError or ValueError."""
+class _Channel(ExitStack):
+    """Something that answers requests. Its methods raise OSError or ValueError."""
 
-    def __init__(self, argv: Sequence[str], environment: Mapping[str, str], silence_seconds: float) -> None:
+    def __init__(self, silence_seconds: float) -> None:
         super().__init__()
         self._silence_seconds = silence_seconds
         self._received = bytearray()
-        with ExitStack() as stack:
-            self._errors = stack.enter_context(tempfile.TemporaryFile())
-            pipe = subprocess.PIPE
-            child = subprocess.Popen(argv, env=environment, stdin=pipe, stdout=pipe, stderr=self._errors, bufsize=0)
-            stack.enter_context(child)
-            stack.callback(child.kill)
-            self.push(stack.pop_all())
-        assert child.stdin is not None
-        assert child.stdout is not None
-        self._requests = child.stdin
-        self._answers = child.stdout
+        self._send: Callable[[bytes], object]
+        self._answers: int  # a file descriptor
 
-    def exchange(self, request: Sequence[str]) -> tuple[dict[str, Any], bytes]:
+    def exchange(self, request: Sequence[object]) -> tuple[dict[str, Any], bytes]:
         with suppress(BrokenPipeError):  # Reading then finds that it has ended.
-            self._requests.write(json.dumps(request).encode() + b"\n")
+            self._send(json.dumps(request).encode() + b"\n")
         while b"\n" not in self._received:
             self._receive()
         answer = parse_json(self._take(self._received.index(b"\n") + 1))
@@ -130,8 +137,8 @@ class _Program(ExitStack):
         return answer, self._take(answer.get("size", 0))
 
     def last_words(self) -> str:
-        self._errors.seek(0)
-        return printable(self._errors.read().decode(errors="replace").strip().rpartition("\n")[2], 300)
+        """Return what the other side has said about its failure, if anything."""
+        return ""
 
     def _take(self, size: int) -> bytes:
         while len(self._received) < size:
@@ -143,16 +150,53 @@ class _Program(ExitStack):
     def _receive(self) -> None:
         if not select.select([self._answers], [], [], self._silence_seconds)[0]:
             raise TimeoutError(f"it has not answered for {self._silence_seconds:g} s")
-        if not (chunk := self._answers.read(CHUNK_BYTES)):
+        if not (chunk := os.read(self._answers, CHUNK_BYTES)):
             raise ConnectionError("the connection has ended")
         self._received += chunk
 
 
-def _serve(directory: Path, stream: BufferedIOBase) -> None:
+class _Program(_Channel):
+    """A running program."""
+
+    def __init__(self, argv: Sequence[str], environment: Mapping[str, str], silence_seconds: float) -> None:
+        super().__init__(silence_seconds)
+        with ExitStack() as stack:
+            self._errors = stack.enter_context(tempfile.TemporaryFile())
+            pipe = subprocess.PIPE
+            child = subprocess.Popen(argv, env=environment, stdin=pipe, stdout=pipe, stderr=self._errors, bufsize=0)
+            stack.enter_context(child)
+            stack.callback(child.kill)
+            self.push(stack.pop_all())
+        assert child.stdin is not None
+        assert child.stdout is not None
+        self._send = child.stdin.write
+        self._answers = child.stdout.fileno()
+
+    def last_words(self) -> str:
+        self._errors.seek(0)
+        return printable(self._errors.read().decode(errors="replace").strip().rpartition("\n")[2], 300)
+
+
+class _Connection(_Channel):
+    """A connection to a listener."""
+
+    def __init__(self, address: tuple[str, int], token: str) -> None:
+        super().__init__(SILENCE_SECONDS)
+        with ExitStack() as stack:
+            connection = stack.enter_context(socket.create_connection(address, CONNECT_SECONDS))
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection.sendall(f"{token}\n".encode())
+            self.push(stack.pop_all())
+        self._send = connection.sendall
+        self._answers = connection.fileno()
+
+
+def _serve(directory: Path, stream: BufferedIOBase, verbs: Verbs) -> None:
     """Answer requests until there are no more. Raises OSError or ValueError if the other side misbehaves."""
     while line := stream.readline(LINE_BYTES_MAX):
+        verb, argument = parse_json(line)
         try:
-            answer, content = _answer(directory, *parse_json(line))
+            answer, content = (verbs[verb](argument), b"") if verb in verbs else _answer(directory, verb, argument)
         except OSError as error:
             answer, content = {"error": error.strerror or str(error)}, b""
         stream.write(json.dumps(answer).encode() + b"\n" + content)
@@ -175,22 +219,42 @@ def _answer(directory: Path, verb: str, name: str) -> tuple[dict[str, Any], byte
     return {"sizes": sizes}, b""
 
 
-def listen(directory: Path, listener: socket.socket, token: str, idle_seconds: float = IDLE_SECONDS) -> None:
-    """Serve each connection that knows the token, until there has been none for `idle_seconds`."""
+def listen(
+    directory: Path,
+    listener: socket.socket,
+    token: str,
+    idle_seconds: float | None = IDLE_SECONDS,
+    verbs: Verbs | None = None,
+) -> None:
+    """Serve each connection that knows the token, until there has been none for `idle_seconds` or the socket ends."""
 
     def serve_one(connection: socket.socket) -> None:
-        with suppress(OSError, ValueError), connection, connection.makefile("rwb") as stream:
+        with suppress(OSError, TypeError, ValueError), connection, connection.makefile("rwb") as stream:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             connection.settimeout(CONNECT_SECONDS)
             if hmac.compare_digest(stream.readline(LINE_BYTES_MAX), f"{token}\n".encode()):
                 connection.settimeout(None)  # the operator may take long to answer a question
-                _serve(directory, stream)
+                _serve(directory, stream, verbs or {})
 
     threads: list[threading.Thread] = []
-    while (ready := select.select([listener], [], [], idle_seconds)[0]) or any(map(threading.Thread.is_alive, threads)):
-        if ready:
-            threads.append(threading.Thread(target=serve_one, args=(listener.accept()[0],), daemon=True))
+    listener.settimeout(idle_seconds)
+    while True:
+        connection = None
+        try:
+            connection = listener.accept()[0]
+        except TimeoutError:
+            if not any(map(threading.Thread.is_alive, threads)):
+                return
+        except OSError as error:
+            if error.errno in (errno.EBADF, errno.EINVAL):  # It was closed. Any other error concerns one connection.
+                return
+            threading.Event().wait(1)
+        threads = [thread for thread in threads if thread.is_alive()]
+        if connection and len(threads) >= CONNECTIONS_MAX:
+            connection.close()
+        elif connection:
+            threads.append(threading.Thread(target=serve_one, args=(connection,), daemon=True))
             threads[-1].start()
 
 

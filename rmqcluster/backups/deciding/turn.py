@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from rmqcluster.cluster.core.points import RENEW_SECONDS, PointsRecord
+from rmqcluster.cluster.core.points import RENEW_SECONDS, PointCopy, PointsRecord
 from rmqcluster.errors import RmqclusterError
 
 TAKEOVER_SECONDS = 2 * RENEW_SECONDS + 5
@@ -69,6 +69,8 @@ class InstanceTurn:
             own = self._own
             record = replace(earlier, host=own.host, instance=own.instance, every_seconds=own.every_seconds)
             record = replace(record, is_yielding=False)
+            if earlier.host != own.host:  # The copy may be on this host, or may lack what this one has.
+                record = replace(record, copy=None, copy_wanted_since=None)
         with self._lock:
             self._write(text, record, swap)
 
@@ -76,6 +78,11 @@ class InstanceTurn:
         """Change fields of our record, for the next renewal."""
         with self._lock:
             self.record = self.record and replace(self.record, **changes)
+
+    def note_copies(self, is_wanted: bool, copy: PointCopy | None) -> None:
+        """Note whether another host should copy our local points, and the newest copy that one has reported."""
+        with self._lock:
+            self.record = self.record and self.record.with_copy(is_wanted, copy, round(self._unix_seconds(), 3))
 
     def own_record(self) -> PointsRecord:
         """Raises TurnLost."""

@@ -9,7 +9,7 @@ from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.commands import Command
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.status.backups import gap_words
-from rmqcluster.cluster.status.format import aligned
+from rmqcluster.cluster.status.format import aligned, duration
 
 Queues = Mapping[ListedPoint, Sequence[SavedQueue]]  # what each point has of the chosen queues
 
@@ -28,6 +28,7 @@ def point_json(point: ListedPoint) -> dict[str, object]:
         "at": point.at.isoformat(timespec="seconds"),
         "number": summary.number,
         "place": str(point.repository),
+        "also_in": list(point.also_in),
         "cluster_id": summary.cluster_id,
         "definitions": {section: count.total for section, count in summary.counts.items()},
         "messages": summary.messages,
@@ -53,8 +54,12 @@ def list_lines(found: PointList, queues: Queues | None) -> Iterator[str]:
     rows = [("TIME", *counted, "WHERE", "NOTES")]
     for point in found.points:
         counts = _totals(point) if queues is None else _of_queues(queues.get(point))
-        rows.append((point.time, *counts, printable(str(point.repository), 120), _notes(point)))
+        copies = f" and {len(point.also_in)} more" if point.also_in else ""
+        rows.append((point.time, *counts, printable(str(point.repository), 120) + copies, _notes(point)))
     yield from aligned(rows)
+    if len(whole := [point for point in found.points if not point.is_damaged]) > 1:
+        reach = duration(max(0, (whole[-1].at - whole[0].at).total_seconds()))
+        yield f"They reach back {reach} from the newest, to {whole[0].time}."
     if any(point.is_damaged for point in found.points):
         yield f"A damaged point has lost objects. To see of which queues, type:  {Command('restore --at TIME --plan')}"
     yield from (f"The newest lacks {line}" for line in gap_lines(found.points[-1]))

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from rmqcluster.backups.deciding.rules import detail
 from rmqcluster.backups.deciding.turn import InstanceTurn, TurnLost
 from rmqcluster.backups.service.access import BrokerAccess
+from rmqcluster.backups.service.copies import VolumeCopies
 from rmqcluster.backups.service.maker import Made, Obstructed, PointMaker
 from rmqcluster.backups.service.settings import BackupServiceSettings
 from rmqcluster.backups.storing.points.bound import PointTooLarge
@@ -42,7 +43,9 @@ class BackupService:
         turn: InstanceTurn,
         new_maker: Callable[[], PointMaker],
         monotonic: Callable[[], float] = time.monotonic,
+        copies: VolumeCopies | None = None,
     ) -> None:
+        self._copies = copies  # None unless the points are local
         self._settings = settings
         self._access = access
         self._turn = turn
@@ -62,6 +65,8 @@ class BackupService:
             if self._monotonic() >= self._due_at:
                 with self._renewing():
                     self._attempt()
+            if self._copies:
+                self._turn.note_copies(*self._copies.news())
             self._turn.renew(self._access.swap)
         except TurnLost as error:
             self._say("role", f"standing by: {error}")
@@ -86,7 +91,11 @@ class BackupService:
         text, record = self._access.read_record()
         if not self._turn.is_free(text, record):
             self._say("role", f"standing by: the instance on {record and record.host} works")
+            if self._copies and record:
+                self._copies.follow(record)
             return False
+        if self._copies:
+            self._copies.catch_up(record)
         self._turn.take(text, record, self._access.swap)
         self._say("role", f"making a point every {self._settings.every_seconds:g} s, in {self._settings.destination}")
         self._due_at = self._monotonic()
@@ -119,6 +128,8 @@ class BackupService:
             is_costly = obstacle.kind == ObstacleKind.DESTINATION and not isinstance(error, PointTooLarge)
             pause = min(pause, 6 * RETRY_SECONDS if is_costly else RETRY_SECONDS)
         self._expire()
+        if self._copies:
+            self._copies.after_attempt()
         self._due_at = max(began + pause, self._monotonic() + REST_SECONDS)
 
     def _note(self, made: Made, seconds: float) -> None:
@@ -129,6 +140,8 @@ class BackupService:
         if said := self._turn.record:
             left = max(0, said.lost_warning_seconds - self._settings.every_seconds)
             self._turn.note(lost_warning_seconds=left, lost_points=said.lost_points if left else 0)
+        if self._maker and self._maker.alarm_bytes:
+            self._turn.note(alarm_bytes=self._maker.alarm_bytes)
         if all(gap.is_lasting for gap in summary.gaps):
             self._turn.note(complete_at=at)
         if not any(gap.kind in _LACKING_MESSAGES for gap in summary.gaps):
@@ -152,7 +165,7 @@ class BackupService:
             return
         if expired is not None:
             self._failed_expiries = 0
-            self._turn.note(is_cramped=expired.is_cramped, expiry_failure="")
+            self._turn.note(is_cramped=expired.is_cramped, expiry_failure="", oldest_at=expired.oldest_at)
             self._say("expiry", "; ".join(expired.damage))
             if expired.lost and (said := self._turn.record):
                 log.info("these points are gone or damaged: %s", ", ".join(map(str, sorted(expired.lost))))

@@ -60,10 +60,18 @@ class PointMaker:
         self._tasks = extras.TaskSaver(database)
         self._disks: list[DiskSpace] = []
         self._storage = open_storage(settings.destination, lambda: self._disks)
-        self._writer = PointWriter(self._storage, settings.key, settings.local_limit_bytes, access.needed_stamps)
+        limit_bytes, is_chosen = settings.local_limit_bytes, settings.is_limit_chosen
+        self._writer = PointWriter(
+            self._storage, settings.key, limit_bytes, access.needed_stamps, is_limit_chosen=is_chosen
+        )
         self._definitions = DefinitionsCache()
         self._may_expire = False
         self._used_takeover = ""
+
+    @property
+    def alarm_bytes(self) -> int:
+        """The most free space that a member's disk alarm demands, or 0 if the disks were not read."""
+        return max((disk.limit_bytes for disk in self._disks), default=0)
 
     def close(self) -> None:
         self._storage.close()

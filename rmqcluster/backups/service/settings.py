@@ -1,10 +1,12 @@
 """Reads and checks the settings of one instance of the backup service."""
 
+import shutil
 import socket
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from rmqcluster.backups.storing.points.bound import default_limit_bytes
 from rmqcluster.base.config import backup_service, table
 from rmqcluster.base.config.sources import Reader
 from rmqcluster.deploy.backups.keys import BackupKey, parse_keys
@@ -22,6 +24,9 @@ class BackupServiceSettings:
     destination: BackupDestination
     local_limit_bytes: int | None = None  # None unless the destination is this host's local volume
     sealed_directory: Path | None = None
+    is_limit_chosen: bool = True  # Otherwise it follows from the disk.
+    peers: tuple[str, ...] = ()  # the names of the other instances, unless they are on the members' hosts
+    bind_address: str = "127.0.0.1"  # where they read the local volume
 
     @property
     def is_local(self) -> bool:
@@ -40,9 +45,11 @@ def read_settings(environ: Mapping[str, str]) -> BackupServiceSettings:
     variables = with_secrets(reader)
     host = reader.optional(backup_service.HOST) or socket.gethostname()
     every_seconds = reader.value(table.BACKUP_EVERY)
-    limit_bytes = reader.value(table.BACKUP_LOCAL_LIMIT)
+    limit_bytes = reader.optional(table.BACKUP_LOCAL_LIMIT)
     volume = reader.value(backup_service.VOLUME)
     sealed_directory = reader.optional(backup_service.SEALED_DIRECTORY)
+    peers = reader.optional(backup_service.PEERS)
+    bind_address = reader.value(table.HTTP_BIND)
     if reader.problems or identity is None:
         missing = f"{backup_service.IDENTITY.name} is not set. The backup service is started by `up`, which sets it"
         raise ConfigurationError("\n".join(reader.problems) or missing)
@@ -58,6 +65,19 @@ def read_settings(environ: Mapping[str, str]) -> BackupServiceSettings:
         keys.points,
         every_seconds,
         destination or DirectoryDestination(volume),
-        None if destination else limit_bytes,
+        None if destination else _default_limit_bytes(volume) if limit_bytes is None else limit_bytes,
         sealed_directory,
+        is_limit_chosen=limit_bytes is not None,
+        peers=tuple(peers.split(",")) if peers else (),
+        bind_address=bind_address,
     )
+
+
+def _default_limit_bytes(volume: Path) -> int:
+    try:
+        return default_limit_bytes(shutil.disk_usage(next(filter(Path.exists, (volume, *volume.parents)))).total)
+    except OSError as error:
+        raise ConfigurationError(
+            f"the disk of {volume} cannot be measured: {error.strerror}. Check that directory, or set "
+            f"{table.BACKUP_LOCAL_LIMIT.name}"
+        ) from error

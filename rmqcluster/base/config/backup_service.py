@@ -18,3 +18,5 @@ VOLUME = _supplied.shown("BACKUP_VOLUME", "/var/lib/rmqcluster/points", parse.ab
 """the directory of the local volume, which gets the points unless BACKUP_TO is set"""
 HOST = _supplied.shown("BACKUP_HOST", None, parse.pattern(r"[A-Za-z0-9_.:-]{1,128}", "a host name"))
 """the name of this instance's host, which stays the same across restarts; by default this machine's"""
+PEERS = _supplied.shown("BACKUP_PEERS", None, parse.pattern(r"[A-Za-z0-9_.,-]{1,512}", "host names, with commas"))
+"""the names that resolve to all instances, which copy each other's local points; by default the members' hosts"""

@@ -309,8 +309,8 @@ BACKUP_TO = _backup.shown("BACKUP_TO", None, str)
 """where restore points go: s3://bucket/prefix, sftp://user@host:port/path or a directory; by default a local volume"""
 BACKUP_EVERY = _backup.shown("BACKUP_EVERY_SECONDS", "60", parse.seconds(10, 86400))
 """time between two restore points"""
-BACKUP_LOCAL_LIMIT = _backup.shown("BACKUP_LOCAL_LIMIT", "2G", parse.size)
-"""the most that points may take on each host's local volume"""
+BACKUP_LOCAL_LIMIT = _backup.shown("BACKUP_LOCAL_LIMIT", None, parse.size)
+"""the most that points may take on each host's local volume; by default up to a quarter of its disk"""
 BACKUP_S3_ENDPOINT = _backup.shown("BACKUP_S3_ENDPOINT", None, _web_address)
 """the S3 server, if it is not Amazon's"""
 BACKUP_S3_REGION = _backup.shown("BACKUP_S3_REGION", None, _visible)

@@ -4,7 +4,7 @@ import os
 import secrets
 import signal
 import threading
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 
 import click
@@ -13,8 +13,10 @@ from rmqcluster.access.broker_choice import members_cookie
 from rmqcluster.access.session import Session
 from rmqcluster.backups.deciding.turn import InstanceTurn
 from rmqcluster.backups.service.access import BrokerAccess
+from rmqcluster.backups.service.copies import VolumeCopies
 from rmqcluster.backups.service.loop import BackupService
 from rmqcluster.backups.service.maker import PointMaker
+from rmqcluster.backups.service.peers import peers_of
 from rmqcluster.backups.service.settings import read_settings
 from rmqcluster.base.config import table
 from rmqcluster.base.config.host_settings import handed_over
@@ -48,8 +50,12 @@ def backup_service(of_demo: bool) -> int:
         confine()
     new_maker = partial(PointMaker, settings, access, _demo_database if of_demo else _configured_database)
     turn = InstanceTurn(settings.host, secrets.token_hex(16), settings.every_seconds)
-    with closing(BackupService(settings, access, turn, new_maker)) as service:
-        _run(service)
+    with ExitStack() as stack:
+        copies = None
+        if settings.is_local and not of_demo:
+            peers = peers_of(settings, lambda: access.session)
+            copies = stack.enter_context(closing(VolumeCopies(settings, peers, access.needed_stamps)))
+        _run(stack.enter_context(closing(BackupService(settings, access, turn, new_maker, copies=copies))))
     return ExitCode.OK
 
 

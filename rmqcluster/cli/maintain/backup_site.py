@@ -12,7 +12,7 @@ from rmqcluster.access.operator_side import Operator
 from rmqcluster.backups.reading.brokers import BackupRequest
 from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.restoring.message_requests import BackupMessagesRequest
-from rmqcluster.backups.storing.points import point_list
+from rmqcluster.backups.storing.points import aside, point_list
 from rmqcluster.backups.storing.points.point_list import PointList
 from rmqcluster.base.commands import UP
 from rmqcluster.base.config.sources import Reader
@@ -76,7 +76,7 @@ def points_of(deployment: AnyDeployment, keys: BackupKeys | None, address: str |
         for storage in storages:
             stack.callback(storage.close)
         with waiting_for("the list of restore points", warn):
-            found = point_list.read(storages, keys.points)
+            found = point_list.read([*storages, *aside.in_volumes(local)], keys.points)
         for problem in found.problems:
             warn(f"rmqcluster: some points may be missing: {problem}")
         yield found

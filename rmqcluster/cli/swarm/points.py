@@ -74,7 +74,7 @@ def _storage(inside: Inside, host: str, reader: HostContainer | None, own: HostC
     if reader is None:
         return AbsentStorage(name, "that host is down, takes no tasks or lacks the backup service's image")
     argv = [inside.engine.program(), "exec", "-i", own.id, *program(piped.MODULE), "relay", reader.address]
-    return PipedStorage(name, argv, inside.engine.program_environment())
+    return PipedStorage.through(name, argv, inside.engine.program_environment())
 
 
 class BackupSteps:

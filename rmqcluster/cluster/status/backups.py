@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import CONVERT, STATUS, UP, Advice, Command
 from rmqcluster.base.steps import steps
+from rmqcluster.cluster.core.hosts import is_same_host
 from rmqcluster.cluster.core.points import RENEW_SECONDS, Gap, GapKind, Obstacle, ObstacleKind, PointsRecord
 from rmqcluster.cluster.core.risks import DAY_SECONDS, WEEK_DAYS, BackupFacts, Risk, RiskKind
 from rmqcluster.cluster.status.format import duration
@@ -19,7 +20,7 @@ from rmqcluster.cluster.status.picture import Note, Picture
 # How late a point or the service's record may be. This allows for another host's taking over, and for an election.
 LATE_SECONDS = 180.0
 SILENT_SECONDS = 3 * RENEW_SECONDS  # a record that is older says nothing about the cause of a delay
-POINT_RISKS = (RiskKind.POINTS, RiskKind.POINT_GAPS, RiskKind.POINT_ROOM, RiskKind.POINT_EXPIRY)
+POINT_RISKS = (RiskKind.POINTS, RiskKind.POINT_GAPS, RiskKind.POINT_ROOM, RiskKind.POINT_EXPIRY, RiskKind.POINT_COPIES)
 _LOG = Command("logs backup")
 _READ_LOG = Advice("see the backup service's log: ", _LOG)
 _MORE_ROOM = Advice("set BACKUP_TO, or raise BACKUP_LOCAL_LIMIT, and: ", UP)
@@ -119,7 +120,8 @@ def described(picture: Picture) -> BackupStatus | None:
     point = None
     if record and (last := record.last):
         gaps = tuple(PointGap(gap.kind, gap.queues, gap.messages, gap_words(gap)) for gap in last.gaps)
-        point = PointStatus(last.number, last.at, reading.age(last.at) or 0.0, last.place, last.is_local, gaps)
+        also_on = record.copy.host if record.copy and record.is_last_copied else None
+        point = PointStatus(last.number, last.at, reading.age(last.at) or 0.0, last.place, last.is_local, gaps, also_on)
     return BackupStatus(
         _summary(reading, point),
         age_seconds=reading.age(facts.newest_at),
@@ -128,16 +130,21 @@ def described(picture: Picture) -> BackupStatus | None:
         last_point=point,
         complete_point_age_seconds=reading.age(record.complete_at) if record else None,
         obstacle=record.obstacle.kind if record and record.obstacle else None,
+        oldest_point_age_seconds=reading.age(record.oldest_at) if record else None,
     )
 
 
 def _summary(reading: _Reading, point: PointStatus | None) -> str:
     """Return the one line on the newest restore point or, without a backup service, on the newest backup."""
     facts = reading.facts
-    if point is not None:
-        place = f"only on host {point.place}, so a lost site is not covered" if point.is_local else f"in {point.place}"
+    if point is not None and facts.points is not None:
+        place = f"in {point.place}"
+        if point.is_local:
+            place = f"{_hosts(reading, facts.points, point)}, so a lost site is not covered"
+        reach_seconds = reading.age(facts.points.oldest_at)
+        reach = "" if reach_seconds is None else f"; points reach back {duration(reach_seconds)}"
         lacking = f"; it lacks {', and '.join(gap.text for gap in point.gaps)}" if point.gaps else ""
-        return f"last restore point {duration(point.age_seconds)} ago, {place}{lacking}"
+        return f"last restore point {duration(point.age_seconds)} ago, {place}{lacking}{reach}"
     if facts.points is not None:
         cause = f": {_cause(reading, facts.points)[0]}" if facts.points.obstacle else ""
         return f"no restore point yet{cause}"
@@ -147,6 +154,16 @@ def _summary(reading: _Reading, point: PointStatus | None) -> str:
     if facts.messages_at is None:
         return f"{line}; no backup has all messages"
     return line + (f"; it lacks {gap_words(facts.gap)}" if facts.gap else "")
+
+
+def _hosts(reading: _Reading, record: PointsRecord, point: PointStatus) -> str:
+    """Say on which hosts the newest local points are."""
+    if point.also_on:
+        return f"on hosts {point.place} and {point.also_on}"
+    if record.copy:
+        earlier = duration(reading.age(record.copy.at) or 0)
+        return f"on host {point.place} ({record.copy.host} has that of {earlier} ago)"
+    return f"only on host {point.place}"
 
 
 def notes(picture: Picture, is_healthy: bool) -> Iterator[Note]:
@@ -174,6 +191,7 @@ def risks(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
     if stopped is None:  # What an old point lacks says nothing about today.
         yield RiskKind.POINT_GAPS, _lost(record) or _incomplete(reading, record)
         yield RiskKind.POINT_EXPIRY, _unexpired(record)
+        yield RiskKind.POINT_COPIES, _uncopied(reading, record, picture)
     yield RiskKind.POINT_ROOM, _cramped(record)
 
 
@@ -234,6 +252,23 @@ def _lost(record: PointsRecord) -> Risk | None:
     return Risk(
         f"{quantity(record.lost_points, 'restore point')} had vanished or been damaged within the last day", advice, 1
     )
+
+
+def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk | None:
+    """Judge local points that no second host has copied. With all members on one host, none is expected to."""
+    announced = picture.sources.store.announcements.values() if picture.sources.store else ()
+    hosts = [said.host for said in announced if said.host]
+    since = record.uncopied_since
+    if since is None or not reading.is_late(record, since) or all(is_same_host(hosts[0], host) for host in hosts):
+        return None
+    advice = Advice(
+        "let the backup service run on a second host that has room, and that reaches this one's port 15689 "
+        "(docs/backup.md), or set BACKUP_TO. To see why none copies them: ",
+        _LOG,
+    )
+    seconds = reading.now - since
+    text = f"the restore points of the last {duration(seconds)} are only on host {record.host}, and would go with it"
+    return Risk(text, advice, _reminder_days(seconds))
 
 
 def _cramped(record: PointsRecord) -> Risk | None:

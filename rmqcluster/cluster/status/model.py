@@ -221,6 +221,7 @@ class PointStatus:
     place: str  # the destination, or the host whose local volume has it
     is_local: bool  # it would be lost with the site
     gaps: tuple[PointGap, ...]
+    also_on: str | None = None  # a second host whose local volume has it
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +235,7 @@ class BackupStatus:
     last_point: PointStatus | None
     complete_point_age_seconds: float | None  # of the newest point that lacks nothing that could be saved
     obstacle: str | None  # the `ObstacleKind` that has stopped the last attempt
+    oldest_point_age_seconds: float | None = None  # how far back the points reach
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,7 +29,7 @@ from rmqcluster.cluster.core.model import (
     View,
 )
 from rmqcluster.cluster.core.operations import Operation, OperationKind
-from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointsRecord
+from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointCopy, PointsRecord
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import AtRisk, MemberCount, OnlyCopies, SingleCopies
@@ -232,6 +232,7 @@ progress_list = each(
     )
 )
 _gap = record(Gap, {word: "kind", remark: "detail", amount: "queues messages"}, {amount: "uncounted"})
+point_copy = record(PointCopy, {word: "host", number: "number", seconds: "at"})
 points = record(
     PointsRecord,
     {word: "host instance", seconds: "every_seconds renewed_at since"},
@@ -240,11 +241,12 @@ points = record(
             LastPoint,
             {number: "number", seconds: "at", remark: "place", flag: "is_local", each(_gap, REMARKS_LIMIT): "gaps"},
         ): "last",
-        seconds: "complete_at messages_at lost_warning_seconds",
+        seconds: "complete_at messages_at lost_warning_seconds oldest_at copy_wanted_since",
+        point_copy: "copy",
         record(Obstacle, {word: "kind", remark: "detail"}): "obstacle",
         flag: "is_cramped is_yielding",
         remark: "expiry_failure used_takeover",
-        amount: "lost_points",
+        amount: "lost_points alarm_bytes",
     },
 )
 _backups = record(

@@ -87,7 +87,10 @@ class BackupSetup:
     def closing_line(self) -> str:
         """Return what `up` says in the end: where the points go, and what the operator has to do about them."""
         if self.destination is None:
-            place = "Restore points stay on the hosts, so a lost site is not covered: set BACKUP_TO in .env."
+            place = (
+                "Restore points stay on the hosts, and outlast a lost one if there are several, but "
+                "a lost site is not covered: set BACKUP_TO in .env."
+            )
         else:
             place = f"Restore points go to {self.destination}."
         key_file = self.directory.absolute() / KEY_FILE

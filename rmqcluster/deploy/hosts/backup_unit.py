@@ -32,6 +32,7 @@ _TLS_FILES = (table.TLS_CA.name, table.TLS_CERT.name, table.TLS_KEY.name)
 _OF_MEMBER: tuple[Setting[Any], ...] = (
     *(table.USE_LONGNAME, table.ERLANG_COOKIE, table.RABBITMQ_DIR, table.TLS, table.TLS_CA, table.TLS_CERT),
     *(table.TLS_KEY, table.EPMD_PORT, table.MANAGEMENT_PORT, table.MANAGEMENT_TLS_PORT, table.VHOST),
+    table.HTTP_BIND,  # The other hosts read its local points at the address at which they reach its supervisor.
     *ACCOUNTS[0].settings,
     *(table.DATABASE_URL, *(row for row in table.TASK_SETTINGS if row.name.startswith("POSTGRES_"))),
 )

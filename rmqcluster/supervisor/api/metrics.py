@@ -219,7 +219,9 @@ OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
      _of_last_point(lambda point: point.age_seconds)),
     ("rmqcluster_restore_point_complete_age_seconds", "Since the last one with all that can be saved.",
      _of_backups(lambda backups: backups.complete_point_age_seconds)),
-    ("rmqcluster_restore_point_local", "Is the last one only on a local volume?",
+    ("rmqcluster_restore_point_oldest_age_seconds", "Since the oldest one that is kept.",
+     _of_backups(lambda backups: backups.oldest_point_age_seconds)),
+    ("rmqcluster_restore_point_local", "Is the last one only on local volumes?",
      _of_last_point(lambda point: point.is_local)),
 )
 # Metrics about restore points, which have the label `kind`.

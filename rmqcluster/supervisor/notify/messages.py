@@ -35,6 +35,7 @@ _RISK_TITLES = {
     RiskKind.POINT_GAPS: "restore points are incomplete",
     RiskKind.POINT_ROOM: "restore points lack room",
     RiskKind.POINT_EXPIRY: "restore points do not expire",
+    RiskKind.POINT_COPIES: "restore points are on one host",
     RiskKind.VERSION: "protections are off",
     RiskKind.SINGLE_COPIES: "messages have one copy",
 }

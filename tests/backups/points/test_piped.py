@@ -29,7 +29,7 @@ def opened(tmp_path, monkeypatch):
         with socket.create_connection(address):  # which keeps it from being idle
             server.start()
             yield lambda token="token": closing(
-                PipedStorage("the volume", argv, {**os.environ, piped.TOKEN_VARIABLE: token}, PATIENCE_SECONDS)
+                PipedStorage.through("the volume", argv, {**os.environ, piped.TOKEN_VARIABLE: token}, PATIENCE_SECONDS)
             )
         server.join(PATIENCE_SECONDS)
         assert not server.is_alive()
@@ -66,4 +66,4 @@ def test_nothing_is_read_without_the_token_or_outside_of_the_directory(opened, t
 )
 def test_a_program_that_ends_or_hangs_fails_the_call(script, seconds, reason):
     with pytest.raises(StorageFailed, match=reason):
-        PipedStorage("the volume", ["/bin/sh", "-c", script], {}, seconds).get("format.json")
+        PipedStorage.through("the volume", ["/bin/sh", "-c", script], {}, seconds).get("format.json")

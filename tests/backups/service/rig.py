@@ -56,7 +56,7 @@ class World:
     def points(self):
         return self.repository.listing().points
 
-    def start(self, host="a", **changes):
+    def start(self, host="a", new_copies=None, **changes):
         self._started += 1
         settings = replace(self.settings, host=host, **changes)
         access = Access(self)
@@ -65,7 +65,8 @@ class World:
         def new_maker():
             return maker.PointMaker(settings, access, lambda: self.database())
 
-        service = BackupService(settings, access, turn, new_maker, lambda: self.now)
+        copies = new_copies and new_copies(settings, access)
+        service = BackupService(settings, access, turn, new_maker, lambda: self.now, copies)
         self.due[service] = self.now
         return service
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.base.config.settings import Secret
-from rmqcluster.cluster.core.points import Gap, GapKind, LastPoint, Obstacle, ObstacleKind, PointsRecord
+from rmqcluster.cluster.core.points import Gap, GapKind, LastPoint, Obstacle, ObstacleKind, PointCopy, PointsRecord
 from rmqcluster.cluster.core.risks import BackupFacts, RiskKind
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.status.text import status_text
@@ -27,12 +27,17 @@ def record(age=40, gaps=(), is_local=False, **changes):
     return replace(PointsRecord("host1", "i-1", 60, NOW - 10, NOW - 9 * DAY, last, last.at, last.at), **changes)
 
 
-def report(points=None, inspected_seconds=0, notifies=True, **manual):
+def local(**changes):
+    return record(is_local=True, **{"copy_wanted_since": NOW - DAY} | changes)
+
+
+def report(points=None, inspected_seconds=0, notifies=True, hosts=ALL, **manual):
     """Return the status of a healthy cluster, whose announcements have passed through their format in Redis."""
     view = coordinator(whole=frozenset(f"i-{node}" for node in ALL))
     backups = BackupFacts(points=points, overdue_hours=26, **manual)
     changes = {"backups": backups, "notifies": notifies, "inspected_seconds": inspected_seconds}
-    texts = {node: codec.sign("k", replace(said, **changes), None, COOKIE) for node, said in view.announcements.items()}
+    placed = zip(view.announcements.items(), hosts, strict=True)
+    texts = {node: codec.sign("k", replace(said, host=host, **changes), None, COOKIE) for (node, said), host in placed}
     announcements = {node: codec.unsigned(text, fields.announcement) for node, text in texts.items()}
     return status(replace(view, announcements=announcements, written=dict.fromkeys(ALL, NOW)))
 
@@ -55,6 +60,14 @@ def open_risks(reading):
         (
             report(record(is_local=True)),
             "last restore point 40s ago, only on host host1, so a lost site is not covered",
+        ),
+        (
+            report(local(copy=PointCopy("host2", 7, NOW - 40), oldest_at=NOW - 7200)),
+            "last restore point 40s ago, on hosts host1 and host2, so a lost site is not covered; points reach back 2h",
+        ),
+        (
+            report(local(copy=PointCopy("host2", 6, NOW - 100))),
+            "last restore point 40s ago, on host host1 (host2 has that of 1m40s ago), so a lost site is not covered",
         ),
         (
             report(record(gaps=(CLASSIC,))),
@@ -167,3 +180,30 @@ def test_the_brokers_records_are_read():
 @pytest.mark.parametrize("text", ["", "[]", '"not_found"', '{"at": "x", "gaps": [1], "failure": 3}', '{"v": 2}'])
 def test_a_malformed_record_counts_as_none(text):
     assert backup_records.parse(text, text) == BackupFacts()
+
+
+@pytest.mark.parametrize("copy", [None, PointCopy("host2", 2, NOW - 300), PointCopy("host2", 7, NOW - 300)])
+def test_local_points_that_no_second_host_copies_are_a_warning(copy):
+    reading = report(local(copy=copy, oldest_at=NOW - 7200))
+
+    assert list(open_risks(reading)) == [RiskKind.POINT_COPIES]
+    assert "are only on host host1" in status_text(reading)
+    lines = metrics_text(reading, None, 0.0).splitlines()
+    assert 'rmqcluster_restore_point_risks{kind="point_copies"} 1.0' in lines
+    assert "rmqcluster_restore_point_oldest_age_seconds 7200.0" in lines
+
+
+@pytest.mark.parametrize(
+    "reading",
+    [
+        report(local(), hosts=["host1"] * 3),
+        report(local(copy_wanted_since=None)),
+        report(local(copy_wanted_since=NOW - 200)),
+        report(local(copy=PointCopy("host2", 4, NOW - 220))),
+        report(record(copy_wanted_since=NOW - DAY)),
+        report(local(age=3000, every_seconds=3600, copy=PointCopy("host2", 7, NOW - 3000))),
+    ],
+    ids=["one host", "a demo or an earlier release", "just taken over", "a little behind", "a destination", "rare"],
+)
+def test_no_warning_of_a_copy_that_is_not_due(reading):
+    assert open_risks(reading) == {}

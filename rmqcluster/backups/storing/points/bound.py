@@ -13,15 +13,28 @@ K = TypeVar("K")
 USABLE_SHARE = 0.9
 # For this many points after one was too large, messages are admitted more cautiously.
 CAUTIOUS_POINTS = 60
+# Unless the operator has chosen a limit, points get this share of their disk. Undoing a purge needs twice its size.
+DISK_SHARE = 0.25
+# Nor do they then take more than this share of the room that the disk has for them, so they give way as a broker grows.
+ROOM_SHARE = 0.5
+DEFAULT_BYTES_MIN = 2 * 2**30  # Neither share lowers the default below this.
 
 
 class PointTooLarge(CommandFailed):
     """A point does not fit into a local volume, even beside nothing but the previous one."""
 
 
+def default_limit_bytes(disk_bytes: int) -> int:
+    """Return the limit of a volume on a disk of this size."""
+    return max(DEFAULT_BYTES_MIN, int(disk_bytes * DISK_SHARE))
+
+
 class Bound:
-    def __init__(self, storage: Storage, limit_bytes: int) -> None:
+    """`is_chosen` says that the operator has set the limit."""
+
+    def __init__(self, storage: Storage, limit_bytes: int, *, is_chosen: bool = True) -> None:
         self._storage = storage
+        self._is_chosen = is_chosen
         self._limit_bytes = limit_bytes
         self._admitted_bytes: int | None = None  # the estimated size of what was admitted since the last point
         self._cautious_bytes = limit_bytes
@@ -29,10 +42,11 @@ class Bound:
 
     def usable_bytes(self, sizes: Mapping[str, int]) -> int:
         """Return how much the repository may take, given the sizes of its objects. Raises StorageFailed."""
-        spare_bytes = self._storage.spare_bytes()
-        allowed = (
-            self._limit_bytes if spare_bytes is None else min(self._limit_bytes, sum(sizes.values()) + spare_bytes)
-        )
+        allowed = self._limit_bytes
+        if (spare_bytes := self._storage.spare_bytes()) is not None:
+            room_bytes = sum(sizes.values()) + spare_bytes
+            share_bytes = room_bytes if self._is_chosen else max(DEFAULT_BYTES_MIN, int(room_bytes * ROOM_SHARE))
+            allowed = min(allowed, room_bytes, share_bytes)
         return int(max(allowed, 0) * USABLE_SHARE)
 
     def too_large(self, estimates: Mapping[K, int], usable_bytes: int) -> set[K]:

@@ -1,4 +1,4 @@
-"""Lists the restore points of all of a cluster's storages. With local volumes, each host has some of them."""
+"""Lists the restore points of all of a cluster's storages. A point that several hosts have is listed once."""
 
 import heapq
 from collections.abc import Collection, Mapping, Sequence
@@ -28,6 +28,7 @@ class ListedPoint:
     summary: PointSummary
     pin: str = ""  # why it is kept, if it is the last one before a loss
     is_damaged: bool = False  # An object of it is missing, or has another size.
+    also_in: tuple[str, ...] = ()  # the other places that have it whole
 
     @property
     def cluster_id(self) -> str:
@@ -126,10 +127,28 @@ def read(storages: Sequence[ReadableStorage], key: BackupKey) -> PointList:
     if errors and not listings:
         raise errors[0]
     errors += [problem for listing in listings.values() for problem in listing.problems.values()]
+    series = _each_once([_points(each, listing, damaged.get(each, ())) for each, listing in listings.items()])
+    listings = {
+        repository: listing.only(point.summary for point in points)
+        for (repository, listing), points in zip(listings.items(), series, strict=True)
+    }
     # Within a repository the numbers give the order, which holds even if the clock was set back.
-    series = (_points(repository, listing, damaged.get(repository, ())) for repository, listing in listings.items())
-    points = heapq.merge(*series, key=lambda point: point.at)
-    return PointList(list(points), list(map(str, errors)), listings)
+    merged = heapq.merge(*series, key=lambda point: point.at)
+    return PointList(list(merged), list(map(str, errors)), listings)
+
+
+def _each_once(series: Sequence[Sequence[ListedPoint]]) -> list[list[ListedPoint]]:
+    """Leave each point to one repository: one in which it is whole and, among those, the one that is furthest ahead."""
+    copies: dict[tuple[int, datetime, str], list[ListedPoint]] = {}
+    for points in sorted(series, key=lambda points: (-points[-1].summary.number if points else 0, -len(points))):
+        for point in points:
+            copies.setdefault((point.summary.number, point.at, point.cluster_id), []).append(point)
+    chosen = {}
+    for same in copies.values():
+        best = min(same, key=lambda point: point.is_damaged)
+        others = tuple(str(point.repository) for point in same if point is not best and not point.is_damaged)
+        chosen[best] = replace(best, pin=same[0].pin, also_in=others)
+    return [[chosen[point] for point in points if point in chosen] for points in series]
 
 
 def _points(repository: Repository, listing: PointListing, damaged: Collection[int]) -> list[ListedPoint]:

@@ -130,6 +130,15 @@ class Repository:
         point.check_documents()
         return point
 
+    def manifest_bytes(self, manifest: PointManifest) -> bytes:
+        """Return a listed manifest as it is stored, with any fields of a later release. Raises Damaged."""
+        name = objects.point_name(manifest.summary.number)
+        data = self.reader.get(name)
+        with suppress(Undecryptable, ValueError):
+            if data is not None and manifests.decode(objects.unsealed(self.key, data), name, self) == manifest:
+                return data
+        raise Damaged(self, name, "has vanished or changed since it was listed")
+
     def queue_history(self, wanted: Callable[[QueueName], bool], listing: PointListing) -> dict[int, list[SavedQueue]]:
         """Return what each point has of the `wanted` queues.
 

@@ -92,13 +92,18 @@ class RepositoryUpkeep:
         highest = listing.highest_number
         stale = [n for n, found in listing.findings.items() if found is None and n < highest - ABANDONED_KEPT]
         needs = self.needs(listing, sizes)
-        self.delete([point_name(number) for number in (*numbers, *stale)])
-        numbers = set(numbers) - self._put_back_needed(numbers, listing) if numbers else set()
+        self.delete([point_name(number) for number in stale])
+        numbers = self.remove_manifests(numbers, listing)
         packs = {name for name in self._recent(listing, sizes) if number_of(name) <= highest}
         packs.update(*(needs[number] for number in numbers))
         packs.difference_update(listing.sizes, *(names for number, names in needs.items() if number not in numbers))
         self.delete(packs)
         return numbers
+
+    def remove_manifests(self, numbers: Collection[int], listing: PointListing) -> set[int]:
+        """Delete these points' manifests, unless a restore has just begun to need one. Return those that are gone."""
+        self.delete([point_name(number) for number in numbers])
+        return set(numbers) - self._put_back_needed(numbers, listing) if numbers else set()
 
     def _put_back_needed(self, numbers: Collection[int], listing: PointListing) -> set[int]:
         """Write those of these deleted manifests again that are or may be needed, and return their numbers.

@@ -30,6 +30,7 @@ class Expired:
     is_cramped: bool  # A local volume's bound has lately removed points before their time.
     damage: tuple[str, ...]  # what was found to be lost since the last expiry, and each unreadable manifest
     lost: frozenset[int]  # the points that were found since then to have vanished, or to lack an object
+    oldest_at: float | None = None  # the Unix time of the first point that remains
 
 
 class PointWriter:
@@ -39,13 +40,19 @@ class PointWriter:
     """
 
     def __init__(
-        self, storage: Storage, key: BackupKey, limit_bytes: int | None = None, needed_stamps: NeededStamps = tuple
+        self,
+        storage: Storage,
+        key: BackupKey,
+        limit_bytes: int | None = None,
+        needed_stamps: NeededStamps = tuple,
+        *,
+        is_limit_chosen: bool = True,
     ) -> None:
         self.repository = Repository(storage, key)
         self._storage = storage
         self._upkeep = RepositoryUpkeep(self.repository, storage, needed_stamps)
         self._check = ObjectCheck(self.repository.reader)
-        self._bound = None if limit_bytes is None else Bound(storage, limit_bytes)
+        self._bound = None if limit_bytes is None else Bound(storage, limit_bytes, is_chosen=is_limit_chosen)
         self._copies: dict[Stored, bytes] = {}
         self._queues: dict[str, tuple[HeldQueue, ...]] = {}
         self._cramped_at: float | None = None
@@ -103,7 +110,8 @@ class PointWriter:
         self._expected = {point.number for point in listing.points} - numbers
         lost = self._vanished | ({*listing.problems, *self.repository.incomplete(listing, sizes)} - numbers)
         news, self._reported, self._vanished = lost - self._reported, lost, set()
-        return Expired(frozenset(numbers), is_cramped, tuple(damage), frozenset(news))
+        remaining = (point.at.timestamp() for point in listing.points if point.number not in numbers | lost)
+        return Expired(frozenset(numbers), is_cramped, tuple(damage), frozenset(news), next(remaining, None))
 
     def _label(self) -> None:
         label = objects.label(self.repository.key)

@@ -120,6 +120,8 @@ def complete(wired: Wiring, directory: Path, size: int, backups: StackBackups | 
     # A declaration in the stack file may give the volume another driver or place.
     wired.stack["volumes"].setdefault(VOLUME, {}).setdefault("name", volume_name(wired.name, fingerprint))
     service["volumes"].append({"type": "volume", "source": VOLUME, "target": backup_service.VOLUME.default})
+    instances = (BACKUP, STANDBY) if backups.standby_beside else (BACKUP,)
+    service["environment"][backup_service.PEERS.name] = ",".join(f"{wired.name}_{name}" for name in instances)
     if backups.standby_beside:
         services[STANDBY] = deepcopy(service)
         services[STANDBY]["deploy"]["placement"] = deepcopy(services[backups.standby_beside]["deploy"]["placement"])

@@ -1,0 +1,164 @@
+"""Keeps local points on several hosts: an instance that stands by copies those of the one that works."""
+
+import logging
+import shutil
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+
+from rmqcluster.backups.deciding import copying
+from rmqcluster.backups.service.peers import VolumePeers
+from rmqcluster.backups.service.settings import BackupServiceSettings
+from rmqcluster.backups.storing.points.bound import Bound
+from rmqcluster.backups.storing.points.mirror import VolumeMirror
+from rmqcluster.backups.storing.points.repository import Repository
+from rmqcluster.backups.storing.points.upkeep import NeededStamps
+from rmqcluster.cluster.core.points import LastPoint, PointCopy, PointsRecord
+from rmqcluster.destinations import piped
+from rmqcluster.destinations.directory import DirectoryDestination
+from rmqcluster.destinations.directory_storage import DirectoryStorage
+from rmqcluster.destinations.disk_reserve import DiskSpace
+from rmqcluster.destinations.piped import PipedStorage
+from rmqcluster.destinations.storage import StorageFailed
+from rmqcluster.errors import RmqclusterError
+
+# Without a new point, a copy is compared with its source and its bound this often.
+ROUND_SECONDS = 60.0
+
+log = logging.getLogger("backup")
+
+
+class VolumeCopies:
+    """One instance's part in that. Its failures are logged, and never keep a point from being made."""
+
+    def __init__(
+        self,
+        settings: BackupServiceSettings,
+        peers: VolumePeers,
+        needed_stamps: NeededStamps,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
+        assert isinstance(settings.destination, DirectoryDestination)
+        assert settings.local_limit_bytes is not None
+        self._key = settings.key
+        self._path = settings.destination.path
+        self._peers = peers
+        self._monotonic = monotonic
+        self._alarm_bytes = 0
+        storage = DirectoryStorage(self._path, self._disks)
+        bound = Bound(storage, settings.local_limit_bytes, is_chosen=settings.is_limit_chosen)
+        self._mirror = VolumeMirror(storage, settings.key, bound, needed_stamps)
+        self._source: tuple[str, PipedStorage, Repository] | None = None  # the instance, its volume and its points
+        self._followed: tuple[str, LastPoint | None] | None = None  # what the record said at the last round
+        self._due_at = self._renewed_at = 0.0
+        self._last_said: dict[str, str] = {}
+
+    def close(self) -> None:
+        self._leave_source()
+        self._peers.close()
+
+    def follow(self, record: PointsRecord) -> None:
+        """Copy the points of the instance that this record names, if it has news or a round is due."""
+        self._serve()
+        self._alarm_bytes = record.alarm_bytes
+        # Waiting for the answer of a lost host would delay taking over from it.
+        is_silent, self._renewed_at = record.renewed_at == self._renewed_at, record.renewed_at
+        if self._followed == (record.instance, record.last) and (is_silent or self._monotonic() < self._due_at):
+            return
+        self._followed = (record.instance, record.last)
+        with self._logging("copy", f"the points of {record.host} are not copied"), ExitStack() as on_failure:
+            on_failure.callback(self._tidy)
+            on_failure.callback(self._leave_source)
+            # An instance of an earlier release, or one with another destination, serves nothing.
+            if record.copy_wanted_since is not None:
+                self._copy(record)
+                on_failure.pop_all()
+        self._due_at = self._monotonic() + ROUND_SECONDS
+
+    def catch_up(self, record: PointsRecord | None) -> None:
+        """Before this instance works, copy any later points from another host, so that their series goes on."""
+        self._serve()
+        self._leave_source()
+        self._followed = self._peers.newest_copy = None
+        self._alarm_bytes = record.alarm_bytes if record else 0
+        last = (record.last.number, record.last.at) if record and record.last else None
+        with self._logging("copy", "later points of another host are not copied"), ExitStack() as stack:
+            own = self._mirror.repository.listing().points
+            if last and copying.has_point(own, *last):
+                return
+            sources = {
+                host: Repository(stack.enter_context(closing(volume)), self._key)
+                for host, volume in self._peers.reach().items()
+            }
+            others = {}
+            for host, source in sources.items():
+                with suppress(RmqclusterError):
+                    others[host] = source.listing().points
+            if (best := copying.ahead(own, others, last)) is not None:
+                log.info("copying the later points of %s, to go on from them", best)
+                self._mirror.follow(sources[best])
+
+    def after_attempt(self) -> None:
+        """Look after the volume of the working instance."""
+        self._serve()
+        with self._logging("aside", "the points that were set aside cannot be expired"):
+            self._mirror.age_aside()
+
+    def news(self) -> tuple[bool, PointCopy | None]:
+        """Return whether another host may copy this one's points, and the newest copy that one has reported."""
+        return self._peers.exist, self._peers.newest_copy
+
+    def _copy(self, record: PointsRecord) -> None:
+        if self._source is None or self._source[0] != record.instance:
+            self._leave_source()
+            volumes = self._peers.reach()
+            volume = volumes.pop(record.host, None)
+            for other in volumes.values():
+                other.close()
+            if volume is None:
+                raise StorageFailed(f"its backup service does not answer. Let this host reach its port {piped.PORT}")
+            self._source = (record.instance, volume, Repository(volume, self._key))
+        _, volume, source = self._source
+        if newest := self._mirror.follow(source):
+            self._peers.tell_copied(volume, newest.number, newest.at.timestamp())
+            self._say("source", f"keeping a copy of the points of {record.host}")
+
+    def _tidy(self) -> None:
+        with self._logging("bound", "the copy of the points cannot be kept within its bound"):
+            self._mirror.tidy()
+
+    def _serve(self) -> None:
+        with self._logging("port", "this volume is not served"):
+            if self._peers.exist:
+                self._peers.serve()
+
+    def _leave_source(self) -> None:
+        source, self._source = self._source, None
+        if source is not None:
+            source[1].close()
+
+    def _disks(self) -> list[DiskSpace]:
+        """Assume that a member shares this disk. Only the working instance can ask the brokers for their disks."""
+        with suppress(OSError):
+            return [DiskSpace("", shutil.disk_usage(self._path).free, self._alarm_bytes)]
+        return []
+
+    @contextmanager
+    def _logging(self, topic: str, consequence: str) -> Iterator[None]:
+        try:
+            yield
+        except RmqclusterError as error:
+            self._say(topic, f"{consequence}: {error}")
+            self._last_said.pop("source", None)
+        except Exception as error:
+            if self._say(topic, f"{consequence}: {type(error).__name__}"):
+                log.exception("please report this")
+        else:
+            self._last_said.pop(topic, None)
+
+    def _say(self, topic: str, text: str) -> bool:
+        is_news = self._last_said.get(topic) != text
+        self._last_said[topic] = text
+        if is_news:
+            log.info("%s", text)
+        return is_news

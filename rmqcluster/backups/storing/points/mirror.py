@@ -1,0 +1,181 @@
+"""Copies another host's local points into this host's volume, as `deciding/copying.py` says.
+
+A manifest is written after its objects, and deleted before them. So a kill leaves only whole points, and the next call
+uses the objects that have arrived.
+"""
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+
+from rmqcluster.backups.deciding import copying
+from rmqcluster.backups.deciding.copying import Holdings
+from rmqcluster.backups.model.summary import PointSummary
+from rmqcluster.backups.storing.points import aside, objects
+from rmqcluster.backups.storing.points.bound import Bound, PointTooLarge
+from rmqcluster.backups.storing.points.manifests import PointManifest
+from rmqcluster.backups.storing.points.objects import Damaged, Stored, point_name
+from rmqcluster.backups.storing.points.packs import Pack
+from rmqcluster.backups.storing.points.point import PACK_LIST
+from rmqcluster.backups.storing.points.repository import PointListing, Repository
+from rmqcluster.backups.storing.points.upkeep import NeededStamps, RepositoryUpkeep
+from rmqcluster.base.amounts import size_in_words
+from rmqcluster.base.strict_json import parse_json
+from rmqcluster.deploy.backups.keys import BackupKey
+from rmqcluster.destinations.directory_storage import DirectoryStorage
+from rmqcluster.errors import Busy
+
+
+class VolumeMirror:
+    """Every method raises StorageFailed, ForeignRepository or NewerPointFormat, and what `needed_stamps` raises."""
+
+    def __init__(self, storage: DirectoryStorage, key: BackupKey, bound: Bound, needed_stamps: NeededStamps) -> None:
+        self.repository = Repository(storage, key)
+        self._storage = storage
+        self._bound = bound
+        self._needed_stamps = needed_stamps
+        self._upkeep = RepositoryUpkeep(self.repository, storage, needed_stamps)
+
+    def follow(self, source: Repository) -> PointSummary | None:
+        """Copy what this volume lacks of the source's points. Return the newest of them that is whole here.
+
+        Raises Busy or PointTooLarge.
+        """
+        listing = source.listing()
+        theirs = _whole(source, listing)
+        self._set_aside(theirs)
+        wanted = self._make_room(theirs)
+        if theirs.points and not wanted:
+            raise PointTooLarge(
+                f"the newest point does not fit into the {size_in_words(self._usable_bytes())} that {self._storage} "
+                "has for points. Make room on that disk, or raise BACKUP_LOCAL_LIMIT"
+            )
+        own, sizes = self._upkeep.look()
+        if wanted and not own.is_labelled:
+            self._storage.put(objects.LABEL, objects.label(self.repository.key))  # `look` refuses another key's.
+        offered = {manifest.summary.number: manifest for manifest in listing.manifests}
+        arrived = []
+        for number in wanted:
+            with suppress(Damaged):  # It has just expired there, or its bytes have changed.
+                self._copy_objects(source, offered[number], theirs, sizes)
+                if own.findings.get(number) != offered[number]:
+                    self._storage.put(point_name(number), source.manifest_bytes(offered[number]))
+                arrived.append(offered[number].summary)
+        self.age_aside()
+        return max(arrived, key=lambda point: point.number, default=None)
+
+    def tidy(self) -> None:
+        """Keep to the bound while there is no source. The objects of an interrupted copy stay if there is room."""
+        _, sizes = self._upkeep.look()
+        if sum(sizes.values()) > self._bound.usable_bytes(sizes):
+            self._make_room(Holdings())
+        else:
+            self.age_aside()
+
+    def age_aside(self) -> None:
+        """Remove the points that were set aside, once they have expired or the other points need their room."""
+        if not (folders := aside.folders(self._storage)):
+            return
+        listing, sizes = self._upkeep.look()
+        now = listing.points[-1].running_seconds if listing.points else 0
+        stores = {folder: self._storage.below(folder) for folder in folders}
+        upkeeps = {
+            folder: RepositoryUpkeep(Repository(store, self.repository.key), store, self._needed_stamps)
+            for folder, store in stores.items()
+        }
+        looks = {folder: upkeep.look() for folder, upkeep in upkeeps.items()}
+        # A pack that several repositories have is one file with several names.
+        everything = {name: size for _, found in looks.values() for name, size in found.items()} | sizes
+        room_bytes = self._bound.usable_bytes(everything) - sum(sizes.values())
+        counted = sizes.keys() - listing.sizes.keys()
+        since = {folder: self._since(folder, now) for folder in folders}
+        for folder in sorted(folders, key=lambda folder: (since[folder], folder), reverse=True):
+            upkeep, (found, found_sizes) = upkeeps[folder], looks[folder]
+            extra = {name: size for name, size in found_sizes.items() if name not in counted}
+            held = Holdings(found.points, upkeep.needs(found, found_sizes), extra)
+            going = copying.leaving_aside(held, now - since[folder], room_bytes, upkeep.needed(found))
+            if len(upkeep.remove(going, found, found_sizes)) == len(found.points):
+                self._storage.delete_folder(folder)
+                self._storage.delete(folder + aside.MARK)
+                continue
+            found, found_sizes = upkeep.look()
+            upkeep.delete(upkeep.strays(found, found_sizes))
+            room_bytes -= sum(extra.get(name, 0) for name in found_sizes)
+            counted |= found_sizes.keys() - found.sizes.keys()
+
+    def _since(self, folder: str, now: float) -> float:
+        """Return the running clock at which a folder was set aside. If its mark is damaged, that begins again."""
+        with suppress(ValueError):
+            return int(self._storage.get(folder + aside.MARK) or b"")
+        self._storage.put(folder + aside.MARK, b"%d\n" % now)
+        return now
+
+    def _set_aside(self, theirs: Holdings) -> None:
+        listing, sizes = self._upkeep.look()
+        if not (numbers := copying.forked(listing.points, theirs.points)):
+            return
+        if numbers & self._upkeep.needed(listing):
+            raise Busy("a restore needs a point that only this host has. Copying goes on when that restore has ended")
+        # The newest leaves last, so a call after a kill chooses the same folder.
+        newest = next(point for point in listing.points if point.number == max(numbers))
+        folder = f"{aside.ASIDE}/{newest.number}-{int(newest.at.timestamp())}"
+        needs = self._upkeep.needs(listing, sizes)
+        names = [point_name(number) for number in sorted(numbers)]
+        packs = {name for number in numbers for name in needs[number] if name in sizes} - listing.sizes.keys()
+        self._storage.put(folder + aside.MARK, b"%d\n" % theirs.points[-1].running_seconds)
+        self._storage.put(f"{folder}/{objects.LABEL}", objects.label(self.repository.key))
+        for name in (*sorted(packs), *names):
+            self._storage.duplicate(name, f"{folder}/{name}")
+        for name in names:
+            self._storage.delete(name)
+
+    def _make_room(self, theirs: Holdings) -> tuple[int, ...]:
+        """Remove the points and objects that are to go, and return the source's points that are wanted."""
+        self._storage.discard_unfinished()
+        listing, sizes = self._upkeep.look()
+        own = Holdings(listing.points, self._upkeep.needs(listing, sizes), sizes)
+        planned = copying.plan(own, theirs, self._bound.usable_bytes(sizes), self._upkeep.needed(listing))
+        coming = {name for number in planned.wanted for name in theirs.needs[number]}
+        self._upkeep.remove_manifests(planned.going, listing)
+        # The source has long passed these numbers, and nothing can be read from their manifests.
+        passed = min((point.number for point in (*theirs.points[:1], *listing.points[:1])), default=0)
+        unreadable = (number for number, found in listing.findings.items() if not isinstance(found, PointManifest))
+        self._upkeep.delete([point_name(number) for number in unreadable if number < passed])
+        listing, sizes = self._upkeep.look()
+        self._upkeep.delete(set(sizes).difference(listing.sizes, coming, *self._upkeep.needs(listing, sizes).values()))
+        self.age_aside()
+        return planned.wanted
+
+    def _copy_objects(
+        self, source: Repository, manifest: PointManifest, theirs: Holdings, sizes: dict[str, int]
+    ) -> None:
+        """Copy the objects of a point that are not among `sizes`, and add them to those. Raises Damaged."""
+        name = point_name(manifest.summary.number)
+        missing = {each for each in theirs.needs[manifest.summary.number] if sizes.get(each) != theirs.sizes[each]}
+        if missing - {name}:
+            for stored in _among(missing, _objects_of(source, manifest)):
+                self._storage.put(stored.name, source.reader.fetch(stored))
+                sizes[stored.name] = stored.size
+
+    def _usable_bytes(self) -> int:
+        return self._bound.usable_bytes(self._upkeep.look()[1])
+
+
+def _whole(source: Repository, listing: PointListing) -> Holdings:
+    """Return the points of which the source has all objects."""
+    sizes = {**listing.sizes, **source.sizes(objects.PACKS)}
+    incomplete, pack_lists = source.incomplete(listing, sizes), source.pack_lists(listing)
+    whole = [manifest for manifest in listing.manifests if manifest.summary.number not in incomplete]
+    needs = {
+        (number := each.summary.number): {point_name(number), *pack_lists[number], *(s.name for s in each.objects)}
+        for each in whole
+    }
+    return Holdings([manifest.summary for manifest in whole], needs, sizes)
+
+
+def _objects_of(source: Repository, manifest: PointManifest) -> list[Stored]:
+    rows = parse_json(source.reader.text(manifest.documents[PACK_LIST]))
+    return [*(Pack.from_json(row).stored for row in rows), *manifest.objects]
+
+
+def _among(names: Collection[str], stored: Iterable[Stored]) -> list[Stored]:
+    return [each for each in dict.fromkeys(stored) if each.name in names]

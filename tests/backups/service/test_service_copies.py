@@ -1,0 +1,151 @@
+"""Instances with local volumes copy each other's points through real connections, and go on with one series."""
+
+import shutil
+import socket
+from contextlib import ExitStack, closing
+
+import pytest
+
+from rmqcluster.backups.service.copies import VolumeCopies
+from rmqcluster.backups.service.peers import VolumePeers
+from rmqcluster.backups.storing.points import aside, point_list
+from rmqcluster.deploy.backups.keys import BackupKey
+from rmqcluster.destinations.directory import DirectoryDestination
+from rmqcluster.destinations.directory_storage import DirectoryStorage
+from tests.backups.service.rig import Access, World
+
+
+class Hosts(World):
+    def __init__(self, directory, monkeypatch):
+        super().__init__(directory / "unused", monkeypatch)
+        self.directory = directory
+        self.running = {}
+        with ExitStack() as stack:
+            servers = {host: stack.enter_context(socket.create_server(("127.0.0.1", 0))) for host in "abc"}
+            self.addresses = {host: server.getsockname() for host, server in servers.items()}
+        self.names = list(self.addresses.values())
+
+    def peers(self, host, key=None):
+        key = key or self.settings.key
+        return VolumePeers(host, key, self.directory / host, self.addresses[host], lambda: self.names)
+
+    def boot(self, *hosts):
+        def new_copies(settings, access):
+            return VolumeCopies(settings, self.peers(settings.host), access.needed_stamps, lambda: self.now)
+
+        for host in hosts:
+            (self.directory / host).mkdir(exist_ok=True)
+            volume = DirectoryDestination(self.directory / host)
+            self.running[host] = self.start(host, new_copies, destination=volume, local_limit_bytes=2**30)
+
+    def lose(self, host):
+        service = self.running.pop(host)
+        del self.due[service]
+        service._copies.close()
+
+    def listed(self, hosts):
+        volumes = [DirectoryStorage(self.directory / host) for host in hosts]
+        return point_list.read([*volumes, *aside.in_volumes(volumes)], self.settings.key).points
+
+    def numbers(self, hosts):
+        return [point.summary.number for point in self.listed(hosts)]
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    world = Hosts(tmp_path, monkeypatch)
+    yield world
+    for host in list(world.running):
+        world.lose(host)
+
+
+def test_another_host_has_each_point_and_goes_on_with_them_and_their_pins(world):
+    world.boot("a", "b")
+    world.run(90)
+    world.purge("orders")
+    world.run(80)
+    assert world.numbers("b") == world.numbers("a") == [1, 2, 3]
+    assert (world.record.copy.host, world.record.uncopied_since) == ("b", None)
+    assert world.record.oldest_at == world.listed("a")[0].at.timestamp()
+
+    world.lose("a")
+    world.run(90)
+
+    assert (world.record.host, world.record.copy, world.record.lost_points) == ("b", None, 0)
+    assert world.record.uncopied_since is not None
+    assert [(point.summary.number, bool(point.pin)) for point in world.listed("b")] == [
+        *((1, False), (2, True), (3, False), (4, False))
+    ]
+
+
+def test_a_worker_whose_volume_was_wiped_gets_the_points_back_before_it_makes_one(world):
+    world.boot("a", "b")
+    world.run(140)
+    world.lose("a")
+    shutil.rmtree(world.directory / "a")
+
+    world.boot("a")
+    world.run(30)
+
+    assert world.record.host == "a"
+    assert world.numbers("a") == world.numbers("b") == [1, 2, 3, 4]
+
+
+def test_a_returning_worker_keeps_what_was_never_copied_and_copies_its_successors_points(world):
+    world.boot("a", "b")
+    world.run(90)
+    world.lose("b")
+    world.run(120)
+    only_there = {point.at for point in world.listed("a")} - {point.at for point in world.listed("b")}
+    world.lose("a")
+    world.boot("b")
+    world.run(130)
+
+    world.boot("a")
+    world.run(30)
+
+    assert len(only_there) == 2
+    assert (world.record.host, world.record.copy.host) == ("b", "a")
+    assert {point.at for point in world.listed("a")} == only_there | {point.at for point in world.listed("b")}
+
+
+def test_a_copy_leaves_the_room_that_the_members_alarms_demand(world, monkeypatch, caplog):
+    def survey(self, request, call=Access.call):
+        return call(self, request) | {"disks": [["rabbit@b", 2**61, 2**60]]}  # on another disk than the worker's
+
+    monkeypatch.setattr(Access, "call", survey)
+    world.boot("a", "b")
+    with caplog.at_level("INFO"):
+        world.run(140)
+
+    assert (world.numbers("a"), world.numbers("b"), world.record.copy) == ([1, 2, 3], [], None)
+    assert "the points of a are not copied" in caplog.text
+
+
+def test_a_port_that_is_taken_costs_the_copy_but_no_point(world, caplog):
+    with socket.create_server(world.addresses["a"]), caplog.at_level("INFO"):
+        world.names = [world.addresses["b"]]
+        world.boot("a")
+        world.run(130)
+
+    assert world.numbers("a") == [1, 2, 3]
+    assert caplog.text.count("cannot be opened") == 1
+
+
+def test_an_instance_without_peers_opens_no_port_and_expects_no_copy(world):
+    world.names = []
+    world.boot("a")
+    world.run(70)
+
+    assert (world.record.last.number, world.record.uncopied_since) == (2, None)
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(world.addresses["a"])
+
+
+def test_only_an_instance_with_the_key_reads_a_volume(world):
+    world.boot("a")
+    world.run(10)
+
+    assert world.peers("b", BackupKey.generate()).reach() == {}
+    with closing(world.peers("b").reach()["a"]) as volume:
+        assert list(volume.list("points")) == ["points/0000000001"]
