@@ -240,7 +240,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Restore points lack something, or are removed early or never"
+          summary: "Restore points lack something or a second host, or are removed early or never"
           description: "What they lack, and the remedy: rmqcluster status"
           runbook: docs/monitoring.md#certificates-and-backups
 

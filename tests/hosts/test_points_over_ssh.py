@@ -121,7 +121,8 @@ def test_local_points_undo_a_purge_and_the_service_follows_the_operators_changes
         assert "pyrage" not in working.type("cat /proc/$(systemctl show --value --property=MainPID rmqcluster)/maps")
 
         with site.traffic():
-            assert f"{working.name}:{layout.LOCAL_POINTS}" in shop.type("backup", "list", "--queue", LETTERS)
+            wait_until(lambda: record(shop).get("copy"), POINT_SECONDS, "another host has copied a point")
+            assert f"{working.name}:{layout.LOCAL_POINTS}" in shop.type("backup", "list", "--queue", LETTERS, "--json")
             undo_a_purge(shop, site)
             shop.type("rotate", "cookie", "MQ_ADMIN_PASS", "--yes")
         await_point(shop)

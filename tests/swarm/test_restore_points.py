@@ -14,6 +14,7 @@ from rmqcluster.base.retry import Retry
 from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.deploy.swarm.facts import BACKUP
 from rmqcluster.deploy.swarm.project import environment
+from rmqcluster.errors import ExitCode
 from tests.support import printed_lines
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.counted_site import LETTER_COUNT, LETTERS, CountedSite
@@ -29,14 +30,15 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
 
 PROXY_PORT = 5681
 POLL_SECONDS = 5.0
+POINT_SECONDS = 2 * PATIENCE_SECONDS  # Another host may first have to take over, and a third to copy the point.
 
 
 def place_workers(swarm: Swarm) -> None:
-    for label, host in zip(("worker1", "worker2"), swarm.hosts[1:], strict=True):
+    for label, host in zip(("worker1", "worker2"), swarm.hosts[1:3], strict=True):
         swarm.manager.docker("node", "update", "--label-add", f"{label}=true", host.name)
 
 
-def await_point(terminal: Terminal, place: str = "", *, may_have_gaps: bool = False) -> dict:
+def await_point(terminal: Terminal, place: str = "", *, may_have_gaps: bool = False, is_copied: bool = False) -> dict:
     """Return the first point that was begun after this call, and whose place begins like this."""
     began_at = time.time()
 
@@ -45,9 +47,10 @@ def await_point(terminal: Terminal, place: str = "", *, may_have_gaps: bool = Fa
         status = terminal.host.run("docker", "exec", member, "rmqcluster", "status", "--json")
         point = (json.loads(status.stdout or "{}").get("backups") or {}).get("last_point")
         is_new = point and point["at"] > began_at and point["place"].startswith(place)
+        is_new = is_new and (point["also_on"] or not is_copied)
         return point if is_new and (may_have_gaps or not point["gaps"]) else None
 
-    point = Retry(PATIENCE_SECONDS, POLL_SECONDS).until(last_point)
+    point = Retry(POINT_SECONDS, POLL_SECONDS).until(last_point)
     assert point, terminal.type("rmqcluster status; rmqcluster logs backup")
     return point
 
@@ -59,11 +62,13 @@ def undo_a_purge(terminal: Terminal, site: CountedSite) -> None:
 
 
 def use_the_volumes(swarm: Swarm, directory: Path, site: CountedSite) -> None:
-    """The commands are typed on a host whose volume does not have the point."""
+    """The commands are typed on a host that has not made the point."""
     point = await_point(Terminal(swarm.manager, directory))
     terminal = Terminal(next(host for host in swarm.hosts if host.name != point["place"]), directory)
     assert point["is_local"]
-    assert f"the volume on {point['place']}" in terminal.type(f"rmqcluster backup list --queue {LETTERS}")
+    listed = json.loads(terminal.type(f"rmqcluster backup list --queue {LETTERS} --json 2>/dev/null"))["points"]
+    [places] = ([each["place"], *each["also_in"]] for each in listed if each["number"] == point["number"])
+    assert f"the volume on {point['place']}" in places
     undo_a_purge(terminal, site)
     assert "one-shot" not in terminal.type("docker service ls")
 
@@ -131,6 +136,65 @@ def test_the_volumes_cover_a_mistake_until_there_is_a_destination(images: Images
         with site.traffic():
             use_the_volumes(swarm, directory, site)
             send_points_to(storage, Terminal(swarm.manager, directory))
+
+
+def hand_over_to(swarm: Swarm, host: Host) -> None:
+    """Freeze the other instances of the service until the one on this host has made a point."""
+    instances = {
+        other: other.docker("ps", "--quiet", "--filter", f"label=com.docker.swarm.service.name=fog_{BACKUP}")
+        for other in swarm.hosts
+        if other is not host
+    }
+    for other, container in instances.items():
+        other.docker("pause", container)
+    await_point(Terminal(host, Path("/")), host.name)
+    for other, container in instances.items():
+        other.docker("unpause", container)
+
+
+def test_the_tasks_and_an_earlier_purge_outlast_the_host_of_postgresql(images: Images, tmp_path: Path) -> None:
+    """That host has also made the points. The fourth one replaces it, as the manual says."""
+    directory = tmp_path / "shop"
+    with Swarm(4, images) as swarm:
+        site = deploy(swarm, directory, tmp_path / "backup.key", {})
+        doomed, survivor, _, spare = swarm.hosts
+        assert swarm.host_of("fog_postgres") is doomed
+        terminal = Terminal(survivor, directory)
+        task = terminal.type("rmqcluster task submit hello --payload Ada").strip()
+        assert "Hello, Ada" in terminal.type(f"rmqcluster task wait {task}")
+        hand_over_to(swarm, doomed)
+        site.purge_letters()
+        await_point(terminal, doomed.name, is_copied=True)
+        assert "points reach back" in terminal.type("rmqcluster status")
+
+        doomed.lose()
+        swarm.await_states("Down", doomed)
+
+        assert f"done: {LETTER_COUNT} messages" in terminal.type(f"rmqcluster restore --queue {LETTERS} --yes")
+        site.assert_letters()
+        places = dict.fromkeys(("RABBITMQ1_PLACEMENT", "POSTGRES_PLACEMENT"), f"node.hostname == {spare.name}")
+        environment.set_values(directory / ".env", places)
+        terminal.type("rmqcluster up --abandon-database --yes", code=ExitCode.UNREACHABLE)
+        terminal.type("rmqcluster replace 1 --yes; rmqcluster wait --whole; rmqcluster up --yes || true")
+        refusal = terminal.type("rmqcluster restore --only tasks --yes", code=1)
+        [earlier] = re.findall(r"the earlier:  (.*)", refusal)
+        terminal.type(f"{earlier} --yes")
+        assert "Hello, Ada" in terminal.type(f"rmqcluster task wait {task}")
+
+
+def test_a_worker_copies_the_points_of_the_only_manager(images: Images, tmp_path: Path) -> None:
+    directory = tmp_path / "shop"
+    with Swarm(3, images) as swarm:
+        manager, *workers = swarm.hosts
+        for worker in workers:
+            manager.docker("node", "demote", worker.name)
+        deploy(swarm, directory, tmp_path / "backup.key", {"BACKUP_EVERY_SECONDS": "30"})
+        terminal = Terminal(manager, directory)
+
+        point = await_point(terminal, is_copied=True)
+
+        assert {point["place"], point["also_on"]} == {manager.name, workers[0].name}
+        assert "and 1 more" in terminal.type("rmqcluster backup list")
 
 
 @pytest.mark.skipif(bool(engine_suite.SUITE), reason="the hosts get pip only from the classic builder's cache")

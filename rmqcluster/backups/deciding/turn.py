@@ -70,7 +70,10 @@ class InstanceTurn:
             record = replace(earlier, host=own.host, instance=own.instance, every_seconds=own.every_seconds)
             record = replace(record, is_yielding=False)
             if earlier.host != own.host:  # The copy may be on this host, or may lack what this one has.
-                record = replace(record, copy=None, copy_wanted_since=None)
+                record = replace(record, copy=None, uncopied_since=None)
+            elif earlier.uncopied_since is not None:  # While the service was stopped, no host could copy.
+                stopped_seconds = max(0, self._unix_seconds() - earlier.renewed_at)
+                record = replace(record, uncopied_since=earlier.uncopied_since + stopped_seconds)
         with self._lock:
             self._write(text, record, swap)
 
@@ -79,10 +82,10 @@ class InstanceTurn:
         with self._lock:
             self.record = self.record and replace(self.record, **changes)
 
-    def note_copies(self, is_wanted: bool, copy: PointCopy | None) -> None:
-        """Note whether another host should copy our local points, and the newest copy that one has reported."""
+    def note_copies(self, is_offered: bool, copy: PointCopy | None) -> None:
+        """Note whether another host may copy our local points, and the newest copy that one has reported."""
         with self._lock:
-            self.record = self.record and self.record.with_copy(is_wanted, copy, round(self._unix_seconds(), 3))
+            self.record = self.record and self.record.with_copy(is_offered, copy, round(self._unix_seconds(), 3))
 
     def own_record(self) -> PointsRecord:
         """Raises TurnLost."""

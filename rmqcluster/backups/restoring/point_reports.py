@@ -57,12 +57,12 @@ def list_lines(found: PointList, queues: Queues | None) -> Iterator[str]:
         copies = f" and {len(point.also_in)} more" if point.also_in else ""
         rows.append((point.time, *counts, printable(str(point.repository), 120) + copies, _notes(point)))
     yield from aligned(rows)
-    if len(whole := [point for point in found.points if not point.is_damaged]) > 1:
-        reach = duration(max(0, (whole[-1].at - whole[0].at).total_seconds()))
-        yield f"They reach back {reach} from the newest, to {whole[0].time}."
     if any(point.is_damaged for point in found.points):
         yield f"A damaged point has lost objects. To see of which queues, type:  {Command('restore --at TIME --plan')}"
     yield from (f"The newest lacks {line}" for line in gap_lines(found.points[-1]))
+    if len(whole := [point for point in found.points if not point.is_damaged]) > 1:
+        reach = duration(max(0, (whole[-1].at - whole[0].at).total_seconds()))
+        yield f"The points reach back {reach} from the newest, to {whole[0].time}."
 
 
 def gap_lines(point: ListedPoint) -> Iterator[str]:

@@ -70,7 +70,7 @@ class VolumeCopies:
             on_failure.callback(self._tidy)
             on_failure.callback(self._leave_source)
             # An instance of an earlier release, or one with another destination, serves nothing.
-            if record.copy_wanted_since is not None:
+            if record.is_offered:
                 self._copy(record)
                 on_failure.pop_all()
         self._due_at = self._monotonic() + ROUND_SECONDS

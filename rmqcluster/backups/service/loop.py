@@ -65,8 +65,7 @@ class BackupService:
             if self._monotonic() >= self._due_at:
                 with self._renewing():
                     self._attempt()
-            if self._copies:
-                self._turn.note_copies(*self._copies.news())
+            self._turn.note_copies(*self._copies.news() if self._copies else (False, None))
             self._turn.renew(self._access.swap)
         except TurnLost as error:
             self._say("role", f"standing by: {error}")

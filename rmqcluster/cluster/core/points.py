@@ -108,29 +108,24 @@ class PointsRecord:
     lost_points: int = 0  # how many were lately found to be gone or damaged
     lost_warning_seconds: float = 0  # how much longer that is reported; each point takes one interval off
     oldest_at: float | None = None  # the time of the first point that is kept
-    copy_wanted_since: float | None = None  # since when this host has offered its local points to others, if it does
+    is_offered: bool = False  # Other hosts may copy its local points.
     copy: PointCopy | None = None
+    uncopied_since: float | None = None  # since when a point that is offered has been on this host only
     alarm_bytes: int = 0  # the most free space that a member's disk alarm demands, which a copy has to leave
 
     @property
     def is_last_copied(self) -> bool:
         return bool(self.last and self.copy and (self.copy.number, self.copy.at) == (self.last.number, self.last.at))
 
-    @property
-    def uncopied_since(self) -> float | None:
-        """The time after which local points are on one host only, or None if all are copied or no copy is wanted."""
-        if self.copy_wanted_since is None or self.last is None or not self.last.is_local:
-            return None
-        if self.copy is None:
-            return self.copy_wanted_since
-        return None if self.is_last_copied else max(self.copy.at, self.copy_wanted_since)
-
-    def with_copy(self, is_wanted: bool, copy: PointCopy | None, now: float) -> "PointsRecord":
+    def with_copy(self, is_offered: bool, copy: PointCopy | None, now: float) -> "PointsRecord":
         """Return the record with the newest copy that was reported. Without a report, the earlier one still holds."""
-        if not is_wanted:
-            return replace(self, copy_wanted_since=None, copy=None)
-        since = now if self.copy_wanted_since is None else self.copy_wanted_since
-        return replace(self, copy_wanted_since=since, copy=copy or self.copy)
+        record = replace(self, is_offered=is_offered, copy=(copy or self.copy) if is_offered else None)
+        if not is_offered or self.last is None or not self.last.is_local or record.is_last_copied:
+            return replace(record, uncopied_since=None)
+        since = now if self.uncopied_since is None else self.uncopied_since
+        if record.copy:  # The point after that one was not made sooner.
+            since = max(since, min(now, record.copy.at + self.every_seconds))
+        return replace(record, uncopied_since=since)
 
     def no_later_than(self, moment: float) -> "PointsRecord":
         """Return a record that was renewed by this time. If its clock was ahead, all of its times are set back."""
@@ -149,6 +144,6 @@ class PointsRecord:
             complete_at=corrected(self.complete_at),
             messages_at=corrected(self.messages_at),
             oldest_at=corrected(self.oldest_at),
-            copy_wanted_since=corrected(self.copy_wanted_since),
+            uncopied_since=corrected(self.uncopied_since),
             copy=self.copy and replace(self.copy, at=corrected(self.copy.at) or 0),
         )

@@ -259,7 +259,7 @@ def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk
     announced = picture.sources.store.announcements.values() if picture.sources.store else ()
     hosts = [said.host for said in announced if said.host]
     since = record.uncopied_since
-    if since is None or not reading.is_late(record, since) or all(is_same_host(hosts[0], host) for host in hosts):
+    if since is None or reading.read_at - since <= LATE_SECONDS or all(is_same_host(hosts[0], host) for host in hosts):
         return None
     advice = Advice(
         "let the backup service run on a second host that has room, and that reaches this one's port 15689 "

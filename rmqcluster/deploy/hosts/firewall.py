@@ -9,9 +9,11 @@ from collections.abc import Iterator, Mapping
 from rmqcluster.base.config import table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.config.sources import Reader
+from rmqcluster.deploy.backups import service_setup
 from rmqcluster.deploy.hosts.fleet import HostFleet, in_parallel
 from rmqcluster.deploy.hosts.wanted import WantedHosts
 from rmqcluster.deploy.rollout.model import RolloutPlan
+from rmqcluster.destinations import piped
 
 DIST_PORT_OFFSET = 20000  # from the AMQP port, as RabbitMQ chooses it
 STREAM_PORTS = (6000, 6250, 6500)  # samples of the range from which each replica of a stream takes a port
@@ -21,7 +23,8 @@ _STREAMS = "6000 to 6500, without which streams cannot commit"
 def findings(fleet: HostFleet, wanted: WantedHosts) -> RolloutPlan:
     """Return a plan with only refusals and warnings. Only a new member that could not join is refused."""
     reader = Reader(wanted.settings, None, lenient=True)
-    ports = {name: [*_vital_ports(reader), *_other_ports(reader, wanted.tls), *STREAM_PORTS] for name in fleet.wanted}
+    other_ports = [*_other_ports(reader, wanted.tls), *_backup_ports(fleet.project.variables), *STREAM_PORTS]
+    ports = {name: [*_vital_ports(reader), *other_ports] for name in fleet.wanted}
     vital_ports = {name: _vital_ports(reader) for name in fleet.wanted}
     if fleet.redis_host in ports:
         for of_host in (ports, vital_ports):
@@ -52,6 +55,11 @@ def _other_ports(reader: Reader, tls: TlsMode) -> list[int]:
     if tls is not TlsMode.OFF:
         rows += [table.AMQPS_PORT, table.MANAGEMENT_TLS_PORT]
     return [reader.value(row) for row in rows]
+
+
+def _backup_ports(variables: Mapping[str, str]) -> list[int]:
+    """Return the port through which the hosts copy local restore points, if there are any."""
+    return [piped.PORT] if service_setup.is_wanted(variables) and not variables.get(table.BACKUP_TO.name) else []
 
 
 def _blocked(fleet: HostFleet, ports: Mapping[str, list[int]]) -> Iterator[tuple[str, dict[int, list[str]]]]:

@@ -86,6 +86,7 @@ def test_the_list_has_local_times_counts_pins_and_gaps(run):
         [f"2026-03-02T10:3{minute}:00+01:00", count] for minute, count in enumerate(("50", "50", "0", "3"))
     ]
     assert (code, "before the purge of orders" in rows[1], "legacy" in rows[4]) == (0, True, True)
+    assert rows[5] == "The points reach back 3m00s from the newest, to 2026-03-02T10:30:00+01:00."
     listed = json.loads(run("backup", "list", "--json")[1])["points"]
     assert [(point["messages"], point["place"]) for point in listed] == [(count, "memory") for count in (52, 52, 2, 5)]
     assert run("backup", "list", "--queue", "typo")[0] == ExitCode.USAGE

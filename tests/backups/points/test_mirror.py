@@ -244,4 +244,4 @@ def test_points_that_were_set_aside_make_only_as_much_room_as_is_needed(a, b):
 
     follow(b, a, limit_bytes=5 * MESSAGE_BYTES)
 
-    assert set(contents(b)) == {2, 3, 4, 9}
+    assert set(contents(b)) == {1, 3, 4, 9}  # All need the pack of the first.

@@ -3,11 +3,13 @@
 import shutil
 import socket
 from contextlib import ExitStack, closing
+from types import SimpleNamespace
 
 import pytest
 
 from rmqcluster.backups.service.copies import VolumeCopies
-from rmqcluster.backups.service.peers import VolumePeers
+from rmqcluster.backups.service.peers import VolumePeers, peers_of
+from rmqcluster.backups.service.settings import read_settings
 from rmqcluster.backups.storing.points import aside, point_list
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.destinations.directory import DirectoryDestination
@@ -109,6 +111,18 @@ def test_a_returning_worker_keeps_what_was_never_copied_and_copies_its_successor
     assert {point.at for point in world.listed("a")} == only_there | {point.at for point in world.listed("b")}
 
 
+def test_the_time_for_which_the_service_was_stopped_does_not_count_against_a_copy(world):
+    world.boot("a")
+    world.run(50)
+    world.lose("a")
+    world.run(3600)
+
+    world.boot("a")
+    world.run(10)
+
+    assert 30 < world.record.renewed_at - world.record.uncopied_since < 60
+
+
 def test_a_copy_leaves_the_room_that_the_members_alarms_demand(world, monkeypatch, caplog):
     def survey(self, request, call=Access.call):
         return call(self, request) | {"disks": [["rabbit@b", 2**61, 2**60]]}  # on another disk than the worker's
@@ -149,3 +163,32 @@ def test_only_an_instance_with_the_key_reads_a_volume(world):
     assert world.peers("b", BackupKey.generate()).reach() == {}
     with closing(world.peers("b").reach()["a"]) as volume:
         assert list(volume.list("points")) == ["points/0000000001"]
+
+
+def settings_with(tmp_path, **variables):
+    identity = BackupKey.generate().identity.value
+    return read_settings({"BACKUP_IDENTITY": identity, "BACKUP_VOLUME": str(tmp_path / "new"), **variables})
+
+
+def test_the_limit_follows_from_the_disk_unless_it_is_chosen(tmp_path, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=100 * 2**30))
+    default, chosen = settings_with(tmp_path), settings_with(tmp_path, BACKUP_LOCAL_LIMIT="200M")
+
+    assert (default.local_limit_bytes, default.is_limit_chosen) == (25 * 2**30, False)
+    assert (chosen.local_limit_bytes, chosen.is_limit_chosen) == (200 * 2**20, True)
+    assert not settings_with(tmp_path, BACKUP_TO="/srv/points").is_local
+
+
+@pytest.mark.parametrize(
+    ("variables", "nodes", "exist"),
+    [
+        ({}, ["rabbit@a"], False),
+        ({}, ["rmq1@a", "rmq2@a"], False),
+        ({}, ["rabbit@a", "rabbit@b"], True),
+        ({"BACKUP_PEERS": "fog_backup"}, ["rabbit@a"], True),
+    ],
+)
+def test_the_peers_are_those_that_are_named_or_else_the_members_hosts(tmp_path, variables, nodes, exist):
+    peers = peers_of(settings_with(tmp_path, **variables), lambda: SimpleNamespace(brokers=nodes))
+
+    assert peers.exist is exist

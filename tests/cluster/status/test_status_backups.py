@@ -27,8 +27,12 @@ def record(age=40, gaps=(), is_local=False, **changes):
     return replace(PointsRecord("host1", "i-1", 60, NOW - 10, NOW - 9 * DAY, last, last.at, last.at), **changes)
 
 
-def local(**changes):
-    return record(is_local=True, **{"copy_wanted_since": NOW - DAY} | changes)
+def local(*reports, is_local=True, is_offered=True, **changes):
+    """Return the record after these reports of copies, each with the age that it has now."""
+    said = record(is_local=is_local, **changes)
+    for age, copy in reports:
+        said = said.with_copy(is_offered, copy, NOW - age)
+    return said
 
 
 def report(points=None, inspected_seconds=0, notifies=True, hosts=ALL, **manual):
@@ -62,11 +66,14 @@ def open_risks(reading):
             "last restore point 40s ago, only on host host1, so a lost site is not covered",
         ),
         (
-            report(local(copy=PointCopy("host2", 7, NOW - 40), oldest_at=NOW - 7200)),
-            "last restore point 40s ago, on hosts host1 and host2, so a lost site is not covered; points reach back 2h",
+            report(local((5, PointCopy("host2", 7, NOW - 40)), oldest_at=NOW - 50)),
+            (
+                "last restore point 40s ago, on hosts host1 and host2, so a lost site is not covered; "
+                "points reach back 50s"
+            ),
         ),
         (
-            report(local(copy=PointCopy("host2", 6, NOW - 100))),
+            report(local((5, PointCopy("host2", 6, NOW - 100)))),
             "last restore point 40s ago, on host host1 (host2 has that of 1m40s ago), so a lost site is not covered",
         ),
         (
@@ -184,7 +191,7 @@ def test_a_malformed_record_counts_as_none(text):
 
 @pytest.mark.parametrize("copy", [None, PointCopy("host2", 2, NOW - 300), PointCopy("host2", 7, NOW - 300)])
 def test_local_points_that_no_second_host_copies_are_a_warning(copy):
-    reading = report(local(copy=copy, oldest_at=NOW - 7200))
+    reading = report(local((600, None), (5, copy), oldest_at=NOW - 7200))
 
     assert list(open_risks(reading)) == [RiskKind.POINT_COPIES]
     assert "are only on host host1" in status_text(reading)
@@ -196,14 +203,14 @@ def test_local_points_that_no_second_host_copies_are_a_warning(copy):
 @pytest.mark.parametrize(
     "reading",
     [
-        report(local(), hosts=["host1"] * 3),
-        report(local(copy_wanted_since=None)),
-        report(local(copy_wanted_since=NOW - 200)),
-        report(local(copy=PointCopy("host2", 4, NOW - 220))),
-        report(record(copy_wanted_since=NOW - DAY)),
-        report(local(age=3000, every_seconds=3600, copy=PointCopy("host2", 7, NOW - 3000))),
+        report(local((600, None)), hosts=["host1"] * 3),
+        report(local((600, None), is_offered=False)),
+        report(local((170, PointCopy("host2", 6, NOW - DAY)))),
+        report(local((600, None), (5, PointCopy("host2", 4, NOW - 220)))),
+        report(local((600, None), is_local=False)),
+        report(local((3000, None), (2990, PointCopy("host2", 7, NOW - 3000)), age=3000, every_seconds=3600)),
     ],
-    ids=["one host", "a demo or an earlier release", "just taken over", "a little behind", "a destination", "rare"],
+    ids=["one host", "a demo", "after a pause", "a little behind", "a destination", "rare"],
 )
 def test_no_warning_of_a_copy_that_is_not_due(reading):
     assert open_risks(reading) == {}

@@ -141,3 +141,16 @@ def test_blocked_ports_of_a_running_cluster_are_only_a_warning(site):
     assert not findings.refusals
     [warning] = findings.warnings
     assert "ports 25672, 6000 to 6500, without which streams cannot commit" in warning
+
+
+@pytest.mark.parametrize(
+    ("variables", "count"), [({"BACKUP": "1"}, 1), ({"BACKUP": "0"}, 0), ({"BACKUP_TO": "/srv/points"}, 0)]
+)
+def test_the_port_for_copies_of_points_is_needed_only_for_local_ones(site, variables, count):
+    site.hosts["mq2"].blocked_ports = (15689,)
+    wanted = site.change()._wanted
+    site.fleet.project.variables.update(variables)
+
+    warnings = firewall.findings(site.fleet, wanted).warnings
+
+    assert ["ports 15689" in warning for warning in warnings] == [True] * count

@@ -168,6 +168,8 @@ def test_with_one_manager_it_also_runs_beside_another_member(tmp_path):
     services = Swarm(managers=1).prepare(place).render()["services"]
 
     assert services[STANDBY]["deploy"]["placement"] == services["rabbitmq2"]["deploy"]["placement"]
+    peers = {services[name]["environment"]["BACKUP_PEERS"] for name in (BACKUP, STANDBY)}
+    assert peers == {f"fog_{BACKUP},fog_{STANDBY}"}
     assert Swarm().prepare(place).render()["services"].keys() == services.keys() - {STANDBY}
     assert STANDBY not in Swarm(managers=1).prepare(place, SINGLE_HOST="1").render()["services"]
     assert STANDBY not in Swarm(managers=1).prepare(place, BACKUP_PLACEMENT="node.id != n1").render()["services"]
