@@ -256,10 +256,12 @@ def _lost(record: PointsRecord) -> Risk | None:
 
 def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk | None:
     """Judge local points that no second host has copied. With all members on one host, none is expected to."""
+    since = record.uncopied_since
+    if since is None or reading.read_at - since <= LATE_SECONDS:
+        return None
     announced = picture.sources.store.announcements.values() if picture.sources.store else ()
     hosts = [said.host for said in announced if said.host]
-    since = record.uncopied_since
-    if since is None or reading.read_at - since <= LATE_SECONDS or all(is_same_host(hosts[0], host) for host in hosts):
+    if all(is_same_host(hosts[0], host) for host in hosts):
         return None
     advice = Advice(
         "let the backup service run on a second host that has room, and that reaches this one's port 15689 "
