@@ -188,7 +188,7 @@ def test_a_worker_copies_the_points_of_the_only_manager(images: Images, tmp_path
         manager, *workers = swarm.hosts
         for worker in workers:
             manager.docker("node", "demote", worker.name)
-        deploy(swarm, directory, tmp_path / "backup.key", {"BACKUP_EVERY_SECONDS": "30"})
+        deploy(swarm, directory, tmp_path / "backup.key", {})
         terminal = Terminal(manager, directory)
 
         point = await_point(terminal, is_copied=True)
