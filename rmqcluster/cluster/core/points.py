@@ -73,6 +73,15 @@ class LastPoint:
 
 
 @dataclass(frozen=True, slots=True)
+class PointCopy:
+    """The newest local point that is whole on a second host."""
+
+    host: str
+    number: int
+    at: float
+
+
+@dataclass(frozen=True, slots=True)
 class Obstacle:
     """Why the last attempt to make a point has failed, or was not made."""
 
@@ -111,6 +120,25 @@ class PointsRecord:
     used_takeover: str = ""  # the token of the takeover that was in force at the last point; see `succession.py`
     lost_points: int = 0  # how many were lately found to be gone or damaged
     lost_warning_seconds: float = 0  # how much longer that is reported; each point takes one interval off
+    oldest_at: float | None = None  # the time of the first point that is kept
+    is_offered: bool = False  # Other hosts may copy its local points.
+    copy: PointCopy | None = None
+    uncopied_since: float | None = None  # since when a point that is offered has been on this host only
+    alarm_bytes: int = 0  # the most free space that a member's disk alarm demands, which a copy has to leave
+
+    @property
+    def is_last_copied(self) -> bool:
+        return bool(self.last and self.copy and (self.copy.number, self.copy.at) == (self.last.number, self.last.at))
+
+    def with_copy(self, is_offered: bool, copy: PointCopy | None, now: float) -> "PointsRecord":
+        """Return the record with the newest copy that was reported. Without a report, the earlier one still holds."""
+        record = replace(self, is_offered=is_offered, copy=(copy or self.copy) if is_offered else None)
+        if not is_offered or self.last is None or not self.last.is_local or record.is_last_copied:
+            return replace(record, uncopied_since=None)
+        since = now if self.uncopied_since is None else self.uncopied_since
+        if record.copy:  # The point after that one was not made sooner.
+            since = max(since, min(now, record.copy.at + self.every_seconds))
+        return replace(record, uncopied_since=since)
 
     def no_later_than(self, moment: float) -> "PointsRecord":
         """Return a record that was renewed by this time. If its clock was ahead, all of its times are set back."""
@@ -128,4 +156,7 @@ class PointsRecord:
             last=self.last and replace(self.last, at=corrected(self.last.at) or 0),
             complete_at=corrected(self.complete_at),
             messages_at=corrected(self.messages_at),
+            oldest_at=corrected(self.oldest_at),
+            uncopied_since=corrected(self.uncopied_since),
+            copy=self.copy and replace(self.copy, at=corrected(self.copy.at) or 0),
         )

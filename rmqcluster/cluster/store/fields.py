@@ -29,7 +29,7 @@ from rmqcluster.cluster.core.model import (
     View,
 )
 from rmqcluster.cluster.core.operations import Operation, OperationKind
-from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointAnswer, PointsRecord
+from rmqcluster.cluster.core.points import Gap, LastPoint, Obstacle, PointAnswer, PointCopy, PointsRecord
 from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import AtRisk, MemberCount, OnlyCopies, SingleCopies
@@ -234,6 +234,7 @@ progress_list = each(
 _gap = record(Gap, {word: "kind", remark: "detail", amount: "queues messages"}, {amount: "uncounted"})
 _obstacle = record(Obstacle, {word: "kind", remark: "detail"})
 _answer = record(PointAnswer, {word: "token"}, {number: "number", _obstacle: "obstacle", _short_texts: "lacking"})
+point_copy = record(PointCopy, {word: "host", number: "number", seconds: "at"})
 points = record(
     PointsRecord,
     {word: "host instance", seconds: "every_seconds renewed_at since"},
@@ -242,13 +243,14 @@ points = record(
             LastPoint,
             {number: "number", seconds: "at", remark: "place", flag: "is_local", each(_gap, REMARKS_LIMIT): "gaps"},
         ): "last",
-        seconds: "complete_at messages_at lost_warning_seconds",
+        seconds: "complete_at messages_at lost_warning_seconds oldest_at uncopied_since",
         _obstacle: "obstacle",
         _answer: "answer",
+        point_copy: "copy",
         number: "read_messages",
-        flag: "is_cramped is_yielding",
+        flag: "is_cramped is_yielding is_offered",
         remark: "expiry_failure used_takeover",
-        amount: "lost_points",
+        amount: "lost_points alarm_bytes",
     },
 )
 _backups = record(
