@@ -11,13 +11,15 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from statistics import mean
 
 from bench.cpu_time import cpu_seconds, with_descendants
-from bench.deep_cluster import Backlog, LimitedCluster, backlogs
+from bench.deep_cluster import LimitedCluster, backlogs
 from bench.hostloss import OURS
 from bench.rivals import Say
 from bench.saturation import Flood, floods, take_turn
@@ -38,6 +40,7 @@ MIB_MAX = 300
 SHORTEST_SECONDS = 10
 DEFAULT_SECONDS = 60
 SAMPLES = 3
+LOCAL_QUORUM = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
 _POINT = re.compile(r"point (\d+) has .* took ([\d.]+) s")
 
 
@@ -71,7 +74,7 @@ class Service:
 
 
 def measure(percent: int, say: Say) -> list[Row]:
-    """Measure at this percentage of the full backlog, and of 1,000 queues and points."""
+    """Measure at this percentage of the full backlog, of 3,000 queues, and of 1,000 points."""
     with closing(LimitedCluster(3, OURS)) as cluster:
         cluster.form()
         rate_row = _clients_rate(cluster, DEFAULT_SECONDS if percent >= 100 else SHORTEST_SECONDS)
@@ -82,8 +85,8 @@ def measure(percent: int, say: Say) -> list[Row]:
         say("\n".join(row.with_verdict() for row in deep_rows))
     with closing(LimitedCluster(3, OURS)) as cluster:
         cluster.form()
-        queues_row = _ten_times_the_queues(cluster, percent)
-    return [*deep_rows, rate_row, queues_row, _ten_times_the_points(percent)]
+        queues_rows = _many_queues(cluster, percent)
+    return [*deep_rows, rate_row, *queues_rows, _ten_times_the_points(percent)]
 
 
 def _deep(cluster: LimitedCluster) -> list[Row]:
@@ -121,15 +124,47 @@ def _clients_rate(cluster: LimitedCluster, every_seconds: int) -> Row:
                ratio >= RATE_RATIO_MIN)  # fmt: skip
 
 
-def _ten_times_the_queues(cluster: LimitedCluster, few: int) -> Row:
-    seconds = []
-    for numbers in (range(few), range(few, 10 * few)):
-        for number in numbers:
-            cluster.fill(Backlog(f"queue-{number}", "quorum", 10, 200, number % 3 + 1))
+def _many_queues(cluster: LimitedCluster, few: int) -> list[Row]:
+    """Time the points of a cluster that grows to ten times the queues, and then to thirty times."""
+    rows, unchanged, counts = [], [], (few, 10 * few, 30 * few)
+    for fewer, count in pairwise((0, *counts)):
+        _publish_to(cluster, range(fewer, count))
         with _service(cluster, SHORTEST_SECONDS) as service:
-            service.next_point()
-            seconds.append(middle([service.next_point()[0] for _ in range(SAMPLES)]))
-    return _growth(f"a point of {10 * few:,} unchanged queues", f"{few:,} queues", *seconds)
+            seconds = {"the first point": service.next_point()[0]}
+            unchanged.append(middle([service.next_point()[0] for _ in range(SAMPLES)]))
+            service.process.send_signal(signal.SIGSTOP)
+            _publish_to(cluster, range(count))
+            service.process.send_signal(signal.SIGCONT)
+            seconds["a point after each has changed"] = service.next_point()[0]
+        rows += [
+            Row(
+                f"{count:,} queues: {what}",
+                f"{took:.1f} s",
+                target=f"< {DEFAULT_SECONDS} s",
+                met=took < DEFAULT_SECONDS,
+            )
+            for what, took in seconds.items()
+            if count > few
+        ]
+    growth = _growth(f"a point of {counts[1]:,} unchanged queues", f"{few:,} queues", *unchanged[:2])
+    return [growth, Row(f"a point of {counts[2]:,} unchanged queues", f"{unchanged[2]:.2f} s"), *rows]
+
+
+def _publish_to(cluster: LimitedCluster, numbers: range) -> None:
+    """Give each of these quorum queues ten more messages. Their leaders are spread over the members."""
+
+    def through(member: int) -> None:
+        with Side(cluster, None).connect(member) as connection:
+            channel = connection.channel()
+            channel.tx_select()
+            for name in (f"queue-{number}" for number in numbers[member - 1 :: len(cluster.numbers)]):
+                channel.queue_declare(name, durable=True, arguments=LOCAL_QUORUM)
+                for _ in range(10):
+                    channel.basic_publish("", name, os.urandom(200))
+                channel.tx_commit()
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(through, cluster.numbers))
 
 
 def _ten_times_the_points(few: int) -> Row:
