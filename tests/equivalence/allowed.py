@@ -76,7 +76,8 @@ ALLOWED = [
     Allowed(
         "quorum_arguments",
         "An argument that only quorum queues and their consumers have, such as `x-delivery-limit`, is accepted. "
-        "A declaration that adds one to an existing queue gets 406, instead of being ignored.",
+        "A declaration that adds one to an existing queue gets 406, instead of being ignored. "
+        "For an argument of classic queues, such as `x-queue-mode`, it is the reverse.",
         symptoms.is_heeded_quorum_argument,
     ),
     Allowed(
@@ -185,6 +186,7 @@ ALLOWED = [
         "Dead letters may take other places among the messages that reach their next queue at the same time.",
         orders.MIXED_DEAD_LETTERS,
         orders.MIXED_AT_LIMIT,
+        orders.AMONG_REQUEUED,
         orders.CYCLE,
         orders.OTHER_COPY,
         orders.AFTER_CLOSING,
@@ -229,11 +231,18 @@ ALLOWED = [
         "If a queue is deleted during a transaction that has published to it, the commit may fail with 406.",
         causes.is_failed_commit_to_deleted_queue,
     ),
-    row_of_error(
+    Allowed(
         "other_type",
-        "If a queue is deleted and declared again, and is then classic, a channel that has only received from the old "
-        "one may lose its connection with 541 when it uses the new one.",
+        "If a queue is deleted and declared again, and then has the other type, a channel that has used the old one "
+        "may lose its connection with 541 when it uses the new one.",
         symptoms.is_crash_at_other_type,
+        causes.messages_of_crashed_channel,
+    ),
+    row_of(
+        "policy_order",
+        "A policy's change reaches its queues in turn, so the dead letters that it sets off may meet the old limit "
+        "of a classic queue.",
+        causes.OLD_LIMIT,
     ),
     row_of(
         "requeue_victim",

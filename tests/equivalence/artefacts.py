@@ -1,8 +1,9 @@
 """Recognizes what looks like a loss or a difference, but comes from the way in which the judge counts and waits."""
 
 from tests.equivalence.flows import fails_only_alone, transaction_of
-from tests.equivalence.observations import compare
-from tests.equivalence.steps import SHORT_TTL_MS, Publish
+from tests.equivalence.observations import Aspect, compare
+from tests.equivalence.scene import LIMITS
+from tests.equivalence.steps import SHORT_TTL_MS, Publish, Settle
 
 
 def _may_refuse(queue, scene):
@@ -43,6 +44,30 @@ def races_in_cycle(scene):
         and scene.values_of(queue, "max-length")
         for queue in queues
     )
+
+
+def races_in_commit(scene):
+    """Tells whether a commit has given a classic queue both messages and a consumer's credit, so that either is first.
+
+    Its consumers have then got as many messages on both brokers, but its limit or TTL has spared others.
+    """
+    differences, steps = [one for one in compare(scene.alone, scene.ours) if one.parts_ways], transaction_of(scene)
+    targets = {queue for step in steps if isinstance(step, Publish) for queue in scene.targets(step)}
+    dropping = {
+        queue
+        for queue in targets - scene.queues.keys()
+        if any(scene.values_of(queue, key) for key in (*LIMITS, "message-ttl"))
+    }
+    return (
+        bool(differences)
+        and any(isinstance(step, Settle) for step in steps)
+        and all(one.aspect == Aspect.DELIVERED and one.subject in dropping for one in differences)
+        and all(_shares(one.alone) == _shares(one.ours) for one in differences)
+    )
+
+
+def _shares(deliveries):
+    return {consumer: len(got) for consumer, got in deliveries.items()}
 
 
 def races_with_ttl(scene, seconds):

@@ -22,6 +22,7 @@ from tests.equivalence.flows import (
     is_other_reason,
     is_outcome,
     may_requeue,
+    messages_of_dropping_queues,
     newest_messages,
     properties_of,
     transaction_of,
@@ -36,7 +37,7 @@ from tests.equivalence.steps import (
     Publish,
     Settle,
 )
-from tests.equivalence.symptoms import PRECONDITION_FAILED, codes_in
+from tests.equivalence.symptoms import PRECONDITION_FAILED, codes_in, is_crash_at_other_type
 
 HIGHEST_PREFETCH_COUNT = 2000  # UNLIMITED_PREFETCH_COUNT in rabbit_fifo_client.erl
 RESUMING_SHARE = 0.8  # LOW_LIMIT in rabbit_fifo.hrl
@@ -112,6 +113,23 @@ def is_failed_commit_to_deleted_queue(difference, scene):
     return has_lost_target and fails_only_ours and difference.subject == scene.step.channel
 
 
+def messages_of_crashed_channel(scene):
+    """Its publisher is told of the error, and sends no more. What it has held goes back, perhaps into a full queue."""
+    if not is_crash_at_other_type(None, scene):
+        return set()
+    published = [step.name for step in (*transaction_of(scene), scene.step) if isinstance(step, Publish)]
+    return {*published, *messages_of_dropping_queues({one.queue for one in scene.alone.held}, scene)}
+
+
+def meets_old_limit(flow):
+    """The policy has made this queue drop messages, and has changed the limit of a classic one that gets them."""
+    scene = flow.scene
+    if not isinstance(scene.step, Policy) or flow.ready[1] >= flow.earlier_counts[-1] or flow.surplus:
+        return False
+    classic = scene.downstream(flow.name) - scene.queues.keys()
+    return any(len(scene.policies_of(name)) > 1 and scene.values_of(name, key) for name in classic for key in LIMITS)
+
+
 def holds_highest_prefetch(flow):
     alone, ours = flow.scene.alone.held, flow.scene.ours.held
     unlimited = [one for one in ours if one.queue == flow.name and not one.prefetch]
@@ -141,9 +159,13 @@ def overrides_overflow(flow):
 
 
 def ignores_old_delivery(flow):
-    """A classic queue knows a delivery by its position in the queue, which a message of its successor has too."""
+    """A classic queue knows a delivery by its position in the queue, which a message of its successor has too.
+
+    It then also fails to give a consumer credit for the later ones in the same acknowledgement.
+    """
     settled, (alone, ours) = flow.scene.alone.settled_orphans[flow.name], map(len, flow.deliveries)
-    return 0 < max(abs(flow.surplus), abs(flow.surplus_downstream), abs(ours - alone)) <= settled
+    lacks_credit = settled > 0 and ours > alone and flow.surplus == 0
+    return lacks_credit or 0 < max(abs(flow.surplus), abs(flow.surplus_downstream), abs(ours - alone)) <= settled
 
 
 def crashes_at_old_delivery(flow):
@@ -155,7 +177,12 @@ def crashes_at_old_delivery(flow):
 
 
 def is_effect_of_crash(difference, flow):
-    return difference.subject == flow.name or (difference.aspect == Aspect.CANCELLED and difference.ours == ABSENT)
+    return difference.subject == flow.name or is_cancelled_alone(difference)
+
+
+def is_cancelled_alone(difference):
+    """A channel takes the end of a classic queue's process for that of the present queue with its name."""
+    return difference.aspect == Aspect.CANCELLED and difference.ours == ABSENT
 
 
 def keeps_messages_at_late_limit(flow):
@@ -175,7 +202,8 @@ def overshoots(flow):
     if is_told and flow.more_refusals and ours > max(flow.length + 1, flow.earlier_counts[-1]):
         return False
     surplus = flow.surplus_with_held if fails_only_alone(flow.scene) else flow.surplus
-    return max(surplus, flow.surplus) > 0 and flow.exceeds(alone + 1)
+    is_held_back = flow.more_refusals < 0 and bool(delayed_messages(flow))  # Those are not counted.
+    return (max(surplus, flow.surplus) > 0 or is_held_back) and flow.exceeds(alone + 1)
 
 
 def pauses(flow):
@@ -241,7 +269,8 @@ def holds_back(flow):
     delayed = delayed_messages(flow)
     alone, ours = ([one for one in side if "header x-opt-delivery-time" in one.traits] for side in flow.deliveries)
     missing = delayed and delayed + expiring_messages(flow)  # Those no longer wait behind the delayed ones.
-    return not ours and bool(alone or 0 < -flow.surplus <= sum(map(count_of, missing)))
+    is_counted = delayed and flow.scene.step and flow.scene.step.title in ("Queue.Purge", "Queue.Delete")
+    return not ours and bool(alone or is_counted or 0 < -flow.surplus <= sum(map(count_of, missing)))
 
 
 def follows_quorum_policy(flow):
@@ -261,15 +290,16 @@ FULL_REQUEUE = Cause(requeues_beyond_limit, is_content)
 COMMIT_ORDER = Cause(settles_first, is_content)
 SUCCESSOR = Cause(
     commits_to_successor,
-    lambda *both: is_content(*both) or is_outcome(*both),
+    lambda *both: is_content(*both) or is_outcome(*both) or is_cancelled_alone(both[0]),
     lambda flow: accepted_and_dropped(flow) + all_at_a_limit(flow),
 )
 HIGHEST_PREFETCH = Cause(holds_highest_prefetch, is_waiting_or_refused, newest_if_missing)
 LATE_OVERFLOW = Cause(overrides_overflow, is_content_or_outcome, newest_messages)
 OLD_DELIVERY = Cause(ignores_old_delivery, is_content)
 CRASH_ALONE = Cause(crashes_at_old_delivery, is_effect_of_crash)
+OLD_LIMIT = Cause(meets_old_limit, is_content, all_messages)
 LATE_LIMIT = Cause(keeps_messages_at_late_limit, is_content)
-OVERSHOOT = Cause(overshoots, is_content_or_outcome, accepted_and_dropped)
+OVERSHOOT = Cause(overshoots, is_content_or_outcome, lambda flow: accepted_and_dropped(flow) + delayed_messages(flow))
 PAUSE = Cause(pauses, is_content_or_outcome, newest_messages)
 LATE_REJECT_DLX = Cause(dead_letters_oldest, is_content_or_outcome, all_messages)
 BYTES = Cause(counts_properties, is_any_effect, all_messages)

@@ -61,9 +61,10 @@ def from_sources(*queues):
 
 
 def from_q2(messages):
+    """The message `c` is redelivered."""
     observation = seen()
     for message in messages:
-        observation.add_delivery(Delivery(message, Consumer("c2", "q2"), {"redelivered": False}, 1))
+        observation.add_delivery(Delivery(message, Consumer("c2", "q2"), {"redelivered": message == "c"}, 1))
     return observation
 
 
@@ -110,6 +111,8 @@ TO_SOURCE, DIRECT = Publish("a1", "M", "q2", commits=False), Publish("a1", "m", 
 REQUEUE, EXCLUSIVE = Settle("a1", "nack", requeue=True), Consume("b1", "q1", "c2", exclusive=True)
 GET, LIMITED_SOURCE = Get("a1", "q1"), Declare("a1", "q2", TO_Q1 | {"x-max-length": 5})
 LIMITED_TARGET = Declare("a1", "q2", {"x-max-length": 5})
+OWN, PURGE = Declare("a1", "q1", exclusive=True), Call("a1", "Queue.Purge", {"queue": "q1"})
+LIMIT_OF_Q2, LIMIT_OF_BOTH = Policy("p2", "q2", {"max-length": 1}), Policy("p", "q.*", DROPS | ROUTE)
 WITH_LIMIT = Declare("a1", "q1", {"x-delivery-limit": 5})
 NO_ACK = Consume("a1", "q1", "c1", no_ack=True)
 INVALID = Consume("a1", "q1", "c1", {"x-stream-offset": "first"})
@@ -266,6 +269,18 @@ CASES = [
     (None, scene({}, [SELECT, UNCOMMITTED, REQUEUE, COMMIT, ACK], seen(got="a"), seen(got="b"))),
     ("dead_letter_order", scene({}, [Close("a1")], seen(3, got="a", traits=DEAD), seen(3))),
     (None, scene({}, [ACK], seen(3, got="a", traits=DEAD), seen(3))),
+    ("other_type", scene({}, [OWN, SELECT, UNCOMMITTED, DELETE, DECLARE, BURST], FAILED, seen(code=541))),
+    (None, scene({}, [DECLARE, SELECT, UNCOMMITTED, DELETE, DECLARE, BURST], FAILED, seen(code=541))),
+    ("policy_order", scene(DROPS, [LIMIT_OF_Q2, BURST, LIMIT_OF_BOTH], seen(10, 10), seen(10, 1), before=[20])),
+    (None, scene(DROPS, [BURST, LIMIT_OF_BOTH], seen(10, 10), seen(10, 1), before=[20])),
+    ("quorum_arguments", scene({}, [DECLARE, Declare("a1", "q1", {"x-queue-version": 2})], FAILED, seen())),
+    (None, scene({}, [DECLARE, Declare("a1", "q1", {"x-max-length": 2})], FAILED, seen())),
+    ("delay", scene({}, [DELAYED, PURGE], seen(answers="Queue.PurgeOk(0)"), seen(answers="Queue.PurgeOk(1)"))),
+    (None, scene({}, [BURST, PURGE], seen(answers="Queue.PurgeOk(0)"), seen(answers="Queue.PurgeOk(1)"))),
+    ("overflow", scene(REFUSES, [DELAYED], seen(10, told="nack"), seen(10, told="ack"))),
+    ("old_delivery", scene({}, [ACK], seen(9, got="a", orphans=1), seen(7, got="abc", orphans=1))),
+    ("dead_letter_order", scene(ZERO_TTL, [policy(ROUTE), REQUEUE], from_q2("ABc"), from_q2("cAB"))),
+    (None, scene(ZERO_TTL, [policy(ROUTE), REQUEUE], from_q2("ABc"), from_q2("cBA"))),
     ("quorum_arguments", scene({}, [DECLARE, WITH_LIMIT], seen(), FAILED)),
     (None, scene({"delivery-limit": 5}, [WITH_LIMIT, WITH_LIMIT], seen(), FAILED)),
     (None, scene({}, [DECLARE, DECLARE], seen(), FAILED)),

@@ -157,6 +157,19 @@ def come_after_closing(flow):
     return is_closed and flow.ready[0] == flow.ready[1] and all(map(_source_of, alone + ours))
 
 
+def is_place_among_requeued(difference, flow):
+    """One step has made dead letters, and has requeued messages in their next queue. Each kind keeps its order."""
+    if difference.aspect != Aspect.DELIVERED or difference.subject not in flow.scene.downstream(flow.name) - {
+        flow.name
+    }:
+        return False
+    alone, ours = (
+        {name: sorted(map(repr, got), key=lambda text: text.endswith("'")) for name, got in side.items()}
+        for side in (difference.alone, difference.ours)
+    )
+    return alone == ours
+
+
 def outlast_closed_consumer(flow):
     """RabbitMQ alone has lost them to a consumer that acknowledges nothing, and whose channel was being closed."""
     closed = {name for aspect, name in flow.scene.alone.values if aspect == Aspect.CLOSED}
@@ -227,6 +240,7 @@ REQUEUED_FIRST = Cause(puts_requeued_first, is_own_delivery)
 SHARED_PRIORITY = Cause(shares_priorities, is_own_delivery, all_if_dropping)
 MIXED_DEAD_LETTERS = Cause(mixes_dead_letters, is_own_delivery, all_at_a_limit)
 MIXED_AT_LIMIT = Cause(_full_receivers, is_other_survivor, messages_of_full_receivers)
+AMONG_REQUEUED = Cause(lambda flow: flow.drops and may_requeue(flow.scene.step), is_place_among_requeued)
 AFTER_CLOSING = Cause(come_after_closing, is_own_delivery)
 CYCLE = Cause(circles, is_content, all_at_a_limit)
 REORDERED_COMMIT = Cause(has_reordered_commit, is_other_message, all_at_a_limit)

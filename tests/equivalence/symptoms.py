@@ -13,6 +13,7 @@ QUORUM_ARGUMENTS = {
     *("x-max-in-memory-length", "x-max-in-memory-bytes", "x-consumer-timeout", "x-consumer-disconnected-timeout"),
     *("x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max"),
 }
+CLASSIC_ARGUMENTS = {"x-queue-mode", "x-queue-version", "x-queue-master-locator"}
 
 
 def codes_in(observation):
@@ -80,10 +81,10 @@ def is_count_of_consumers(difference, scene):
 def is_heeded_quorum_argument(difference, scene):
     """RabbitMQ alone refuses it for a new queue or consumer, and does not compare it with an existing queue."""
     step, codes = scene.step, (codes_in(scene.alone), codes_in(scene.ours))
-    named = QUORUM_ARGUMENTS & step.arguments.keys() if isinstance(step, Declare | Crowd | Consume) else set()
-    if not named:
-        return False
-    is_repeated = isinstance(step, Declare) and step.queue in scene.queues
+    keys = step.arguments.keys() if isinstance(step, Declare | Crowd | Consume) else set()
+    is_repeated = isinstance(step, Declare | Crowd) and step.queue in scene.queues
+    if not (named := QUORUM_ARGUMENTS & keys):
+        return is_repeated and bool(CLASSIC_ARGUMENTS & keys) and codes == ({PRECONDITION_FAILED}, set())
     is_added = is_repeated and not all(scene.was_declared_with(step.queue, key) for key in named)
     return codes == ({PRECONDITION_FAILED}, set()) or (is_added and codes == (set(), {PRECONDITION_FAILED}))
 
@@ -129,16 +130,26 @@ def is_refused_deletion(difference, scene):
 
 
 def is_crash_at_other_type(difference, scene):
-    """A channel keeps its state for a deleted quorum queue, unless that knew it as a publisher or a consumer."""
-    step, receivers = scene.step, Get | Retry | Consume
-    if codes_in(scene.alone) or codes_in(scene.ours) != {INTERNAL_ERROR} or not isinstance(step, receivers | Publish):
-        return False
-    used = scene.targets(step) if isinstance(step, Publish) else {step.queue or scene.last_declared(step.channel)}
-    has_received = False
-    for one in scene.earlier_steps:
-        has_received |= isinstance(one, receivers) and one.channel == step.channel and one.queue in {"", *used}
-        if has_received and one.title == "Queue.Delete" and one.values["queue"] in used - scene.queues.keys():
-            return True
+    """A channel keeps its state for a deleted queue in a transaction, or if that has not told it of the deletion."""
+    has_crashed = codes_in(scene.ours) == {INTERNAL_ERROR} and INTERNAL_ERROR not in codes_in(scene.alone)
+    return has_crashed and any(_has_used_other_type(queue, scene) for queue in _used_by(scene.step, scene))
+
+
+def _used_by(step, scene):
+    if isinstance(step, Publish):
+        return scene.targets(step)
+    return {step.queue or scene.last_declared(step.channel)} if isinstance(step, Get | Retry | Consume) else set()
+
+
+def _has_used_other_type(queue, scene):
+    """The type of a deleted queue is unknown. A quorum queue has followed one that was classic by its declaration."""
+    has_used = may_differ = False
+    for step in scene.earlier_steps:
+        if isinstance(step, Declare) and step.queue == queue:
+            may_differ |= step.exclusive or step.auto_delete or not step.durable
+        has_used |= queue in _used_by(step, scene) and step.channel == scene.step.channel
+        if has_used and step.title == "Queue.Delete" and step.values["queue"] == queue:
+            return may_differ or queue not in scene.queues
     return False
 
 

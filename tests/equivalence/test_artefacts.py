@@ -5,8 +5,20 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.equivalence.artefacts import bystanders, races_with_ttl
-from tests.equivalence.examples import BURST, COMMITTED, CONSUMER, FAILED, REFUSES, SELECT, scene
+from tests.equivalence.artefacts import bystanders, races_in_commit, races_with_ttl
+from tests.equivalence.examples import (
+    ACK,
+    BURST,
+    COMMITTED,
+    CONSUMER,
+    DROPS,
+    FAILED,
+    REFUSES,
+    SELECT,
+    policy,
+    scene,
+    seen,
+)
 from tests.equivalence.observations import Ledger, lost_messages
 from tests.equivalence.scene import settings_of
 from tests.equivalence.side import ClientChannel, Held
@@ -73,3 +85,17 @@ def test_only_a_quorum_queue_prefers_the_overflow_of_its_policy(kind, overflow):
     row = {"type": kind, "arguments": {"x-overflow": "drop-head"}, "effective_policy_definition": REFUSES}
 
     assert settings_of(row)["overflow"] == overflow
+
+
+@pytest.mark.parametrize(
+    ("settings", "steps", "got", "is_race"),
+    [
+        (None, [policy(DROPS), SELECT, ACK, BURST], "b", True),
+        (DROPS, [policy(DROPS), SELECT, ACK, BURST], "b", False),
+        (None, [policy(DROPS), SELECT, ACK, BURST], "", False),
+        (None, [policy(DROPS), SELECT, BURST], "b", False),
+        (None, [SELECT, ACK, BURST], "b", False),
+    ],
+)
+def test_only_a_classic_queue_that_drops_messages_races_with_the_credit_in_a_commit(settings, steps, got, is_race):
+    assert races_in_commit(scene(settings, steps, seen(got="a"), seen(got=got))) == is_race

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
 from tests.equivalence.allowed import endangered, excuse
-from tests.equivalence.artefacts import bystanders, races_in_cycle, races_with_ttl
+from tests.equivalence.artefacts import bystanders, races_in_commit, races_in_cycle, races_with_ttl
 from tests.equivalence.flows import step_name
 from tests.equivalence.observations import Aspect, compare, lost_messages
 from tests.equivalence.scene import Queue, Scene, settings_of
@@ -139,7 +139,8 @@ class Trial:
         if not self._parting:
             if any(one.parts_ways or not name for one, name in self._excuses(position)):
                 await self._describe_queues()
-                if races_with_ttl(self._scene(position), seconds) or races_in_cycle(self._scene(position)):
+                scene = self._scene(position)
+                if races_with_ttl(scene, seconds) or races_in_cycle(scene) or races_in_commit(scene):
                     raise TooSlow
             self._judge(position, title)
             self._queues = {}
