@@ -142,7 +142,7 @@ ALLOWED = [
     row_of(
         "late_reject_publish_dlx",
         "When a policy gives `reject-publish-dlx` to an existing queue with a dead-letter exchange, the queue "
-        "dead-letters its oldest messages instead of the newest.",
+        "dead-letters its oldest messages instead of the newest. Its publishers get no nack.",
         causes.LATE_REJECT_DLX,
     ),
     row_of(
@@ -183,7 +183,8 @@ ALLOWED = [
     ),
     row_of(
         "dead_letter_order",
-        "Dead letters may take other places among the messages that reach their next queue at the same time.",
+        "Dead letters may take other places among the messages that reach their next queue at the same time. "
+        "A channel that is being closed may or may not still get them, or the messages of its failed commit.",
         orders.MIXED_DEAD_LETTERS,
         orders.MIXED_AT_LIMIT,
         orders.AMONG_REQUEUED,

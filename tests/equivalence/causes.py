@@ -98,7 +98,7 @@ def commits_to_successor(flow):
     )
     later = [] if first is None else steps[first:]
     is_deleted = any(one.title == "Queue.Delete" and one.values["queue"] == flow.name for one in later)
-    return is_deleted and flow.more_refusals < 0 and flow.surplus >= 0
+    return is_deleted and flow.more_refusals < 0 and max(flow.surplus, flow.surplus_with_held) >= 0
 
 
 def is_failed_commit_to_deleted_queue(difference, scene):
@@ -177,7 +177,7 @@ def crashes_at_old_delivery(flow):
 
 
 def is_effect_of_crash(difference, flow):
-    return difference.subject == flow.name or is_cancelled_alone(difference)
+    return difference.subject == flow.name or is_count(difference, flow) or is_cancelled_alone(difference)
 
 
 def is_cancelled_alone(difference):

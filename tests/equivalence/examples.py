@@ -217,6 +217,7 @@ CASES = [
     ("dead_letter_order", scene({}, COMMITS_BURST, seen(3, got="a", traits=DEAD, code=406), seen(3, code=406))),
     (None, scene({}, COMMITS_BURST, seen(3, got="a", traits=DEAD, code=406), seen(2, code=406))),
     (None, scene({}, COMMITS_BURST, seen(3, got="a", code=406), seen(3, code=406))),
+    ("dead_letter_order", scene({}, COMMITS_BURST, seen(3, got=["m1.1"], code=406), seen(3, code=406))),
     ("dead_letter_order", scene(DROPS, [SOURCE, policy(ROUTE), BURST], seen(got="a"), seen(got="b"))),
     (None, scene({}, [SOURCE, policy(ROUTE), BURST], seen(got="a"), seen(got="b"))),
     (None, scene(DROPS, [policy(ROUTE), BURST], seen(got="a"), seen(got="b"))),

@@ -14,6 +14,7 @@ from tests.equivalence.flows import (
     may_requeue,
     properties_of,
     step_name,
+    transaction_of,
 )
 from tests.equivalence.observations import Aspect
 from tests.equivalence.scene import LIMITS
@@ -150,11 +151,18 @@ def is_other_copy(difference, flow):
 
 
 def come_after_closing(flow):
-    """A channel is closed on both brokers, and the dead letters of its last step reach it only on one."""
+    """A channel is closed on both brokers, and what its last step has sent to this queue reaches it only on one."""
     alone, ours = flow.deliveries
     has_failed = is_commit(flow.scene) and codes_in(flow.scene.alone) == codes_in(flow.scene.ours) != set()
     is_closed = has_failed or isinstance(flow.scene.step, Close)
-    return is_closed and flow.ready[0] == flow.ready[1] and all(map(_source_of, alone + ours))
+    own = {step.name for step in transaction_of(flow.scene) if step in flow.publications}
+    is_own = has_failed and all(step_name(one.message) in own for one in alone + ours) and _is_prefix(alone, ours)
+    return is_closed and flow.ready[0] == flow.ready[1] and (is_own or all(map(_source_of, alone + ours)))
+
+
+def _is_prefix(alone, ours):
+    """Tells whether one broker has delivered the first of the other's messages."""
+    return all(one.message == other.message for one, other in zip(alone, ours, strict=False))
 
 
 def is_place_among_requeued(difference, flow):

@@ -66,7 +66,8 @@ class ClientChannel(Channel):
     def holders(self):
         """Returns the queue of each `basic.get` and each cancelled consumer whose delivery is not settled yet."""
         consumers = self.unsettled()
-        return [one.queue for one in consumers if one.is_get] + [one.queue for one in self.ended & set(consumers)]
+        ended = {id(one): one.queue for one in consumers if one in self.ended}  # Two may have the same name.
+        return [one.queue for one in consumers if one.is_get] + list(ended.values())
 
     async def cancel(self, tag, nowait=False):
         self.ended |= {self.consumers[tag]} if tag in self.consumers else set()
