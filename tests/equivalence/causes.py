@@ -98,7 +98,8 @@ def commits_to_successor(flow):
     )
     later = [] if first is None else steps[first:]
     is_deleted = any(one.title == "Queue.Delete" and one.values["queue"] == flow.name for one in later)
-    return is_deleted and flow.more_refusals < 0 and max(flow.surplus, flow.surplus_with_held) >= 0
+    has_as_many = max(flow.surplus, flow.surplus_with_held) >= 0 or bool(delayed_messages(flow))
+    return is_deleted and flow.more_refusals < 0 and has_as_many
 
 
 def is_failed_commit_to_deleted_queue(difference, scene):
