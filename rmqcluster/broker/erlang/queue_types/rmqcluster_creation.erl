@@ -2,7 +2,7 @@
 %% the queue's record before it starts the replicas, and deletes it after them. Meanwhile it confirms further
 %% declarations, and drops what their clients publish.
 -module(rmqcluster_creation).
--export([existing/1, started/1, untyped/1]).
+-export([existing/1, started/1, untyped/1, take_turn_to_delete/1]).
 
 answer_ms() -> 1000.
 patience_ms() -> 10000.
@@ -20,6 +20,15 @@ existing(Resource) ->
 untyped(Resource) ->
     Queue = lookup(Resource),
     case Queue =/= none andalso rmqcluster_untyped:is_marked(Queue) of true -> Queue; false -> none end.
+
+%% Keeps other channels from creating or deleting an untyped queue with this name until the current method has ended.
+%% RabbitMQ deletes a record by its name. So a second deletion could take that of a new queue, and leave its replicas.
+take_turn_to_delete(Resource) ->
+    Queue = lookup(Resource),
+    (Queue =:= none orelse rmqcluster_untyped:is_marked(Queue)) andalso begin
+        take_turn(Resource, fun() -> true end),
+        once_not(fun is_starting/1, Resource, now_ms() + patience_ms())
+    end.
 
 %% This member's copy of the metadata may lack what has just been declared through another member, so it catches up.
 take_turn(Resource, IsNeeded) ->

@@ -17,6 +17,7 @@ answer_ms() -> 5000.
 checked(Method, VHost, User) ->
     Resource = rabbit_misc:r(VHost, queue, queue_name(Method)),
     rmqcluster_own_messages:await(Resource),
+    is_record(Method, 'queue.delete') andalso rmqcluster_creation:take_turn_to_delete(Resource),
     Queue = rmqcluster_creation:untyped(Resource),
     %% RabbitMQ is to refuse an account that lacks the permission, before that learns anything about the queue.
     case Queue =/= none andalso is_permitted(User, Resource, needs(Method)) of

@@ -34,7 +34,7 @@ of_either_type(_, Declared, #{chooses_types := false}) ->
 of_either_type({resource, VHost, _, _} = Resource, Declared, #{adapts := Adapts} = Abilities) ->
     Queue = rmqcluster_untyped:record(Resource, Declared, rabbit_quorum_queue),
     NeedsClassic = lists:any(fun({Key, _, _}) -> works_differently(Key, Queue, Adapts) end, Declared)
-        orelse has_namesake(Resource) orelse differs_when_full(Resource, Declared)
+        orelse has_namesake(Resource) orelse has_orphan(Resource) orelse differs_when_full(Resource, Declared)
         orelse rmqcluster_untyped:needs_classic(Queue, rabbit_policy:list(VHost), rabbit_policy:list_op(VHost)),
     WithPolicies = rabbit_policy:set(Queue),
     Kind = case rmqcluster_expiry:expires(WithPolicies) of true -> expiring; false -> lasting end,
@@ -94,6 +94,12 @@ has_namesake({resource, VHost, _, Name}) ->
             {error, not_found} -> false
         end
     end, binary:matches(Joined, <<"_">>)).
+
+%% Tells whether a replica with this queue's name has outlived its record, so that no other could start on this member.
+has_orphan({resource, VHost, _, Name} = Resource) ->
+    Prefix = case VHost of <<"/">> -> <<"%2F">>; _ -> VHost end,
+    RaName = (catch binary_to_existing_atom(<<Prefix/binary, "_", Name/binary>>)),
+    is_atom(RaName) andalso is_pid(whereis(RaName)) andalso not rabbit_amqqueue:exists(Resource).
 
 %% Returns what holds for all members that answer. One that is early in its boot fails, and does not count.
 common_abilities() ->

@@ -129,10 +129,19 @@ without_type(#'queue.declare'{arguments = Arguments} = Method, Resource, User) -
         rabbit_stream_queue -> with(type(<<"stream">>), Method);
         _ ->
             postpone_expiry(Queue),
-            case rmqcluster_untyped:is_marked(Queue) andalso mismatch(Queue, Arguments, User) of
-                false -> with(added_to(Queue), Method);
-                Error -> {refused, Error}
+            case rmqcluster_untyped:is_marked(Queue) of
+                true -> repeated(Method, Queue, User);
+                false -> with(added_to(Queue), Method)
             end
+    end.
+
+%% Gives the declaration all of our arguments. If the queue is being deleted, it then creates one of the same kind.
+repeated(#'queue.declare'{arguments = Arguments} = Method, Queue, User) ->
+    case mismatch(Queue, Arguments, User) of
+        false ->
+            Own = amqqueue:get_arguments(Queue) -- rmqcluster_untyped:without_own(Queue),
+            with(Own, Method#'queue.declare'{arguments = lists:keydelete(<<"x-max-priority">>, 1, Arguments)});
+        Error -> {refused, Error}
     end.
 
 %% Returns the error for a declaration that differs in what RabbitMQ cannot compare, or `false`. RabbitMQ is to refuse
