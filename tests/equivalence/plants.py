@@ -63,7 +63,11 @@ PLANTS = [
         "queue_types/rmqcluster_transactions.erl",
         "setelement(transaction(), Released, failed)",
         "Released",
-        ("Tx.Select", "'reject-publish'", "one_by_one"),
+        # Only a later policy gives `reject-publish` and a small limit to a quorum queue.
+        (
+            "Tx.Select",
+            r"Declare\('..', 'q1'[^)]*\).*Policy\('p-q1'[^)]*'reject-publish'.*'q1', count=\d+[^)]*one_by_one",
+        ),
     ),
     Plant(
         "a consumer may join an exclusive one",
