@@ -13,9 +13,11 @@ from typing import TypeVar
 
 from rmqcluster.backups.deciding import expiry
 from rmqcluster.backups.model.summary import PointSummary
+from rmqcluster.cluster.core.points import PointCopy
 
 K = TypeVar("K")
 Points = Sequence[PointSummary]  # in the order of their numbers
+HEARD_POINTS = 60  # A host that has reported none of so many points may be gone.
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +33,7 @@ class Holdings:
 class CopyPlan:
     going: frozenset[int]  # own points, to be removed first
     wanted: tuple[int, ...]  # the source's points that this host is to have, the most urgent first
+    is_cramped: bool = False  # Some points go or are not wanted only for lack of room.
 
 
 def _identities(points: Points) -> set[tuple[int, float]]:
@@ -63,17 +66,18 @@ def plan(own: Holdings, source: Holdings, usable_bytes: int, needed: Collection[
     for staying in ({*needed} & held | last_held, {*needed} & held):
         fixed = {name for number in (newest.number, *staying) for name in needs[number]}
         if newest.number in held or sum(sizes.get(name, 0) for name in fixed) <= usable_bytes:
-            dropped = outlived | expiry.crowded_out(needs, sizes, newest, usable_bytes, staying)
+            crowded = expiry.crowded_out(needs, sizes, newest, usable_bytes, staying)
+            dropped = outlived | crowded
             first = {newest.number, *expiry.protected(newest)}
             wanted = sorted(offered - dropped, key=lambda number: (number in first, number), reverse=True)
-            return CopyPlan(frozenset(dropped & held), tuple(wanted))
+            return CopyPlan(frozenset(dropped & held), tuple(wanted), bool(crowded))
     return plan(own, Holdings(), usable_bytes, needed)  # Nothing makes room for a point that cannot fit.
 
 
-def leaving_aside(aside: Holdings, elapsed_seconds: float, room_bytes: int, needed: Collection[int]) -> set[int]:
+def leaving_aside(aside: Holdings, elapsed_seconds: float, room_bytes: int, needed: Collection[int]) -> CopyPlan:
     """Return the points that go, of some that were set aside so long ago on the running clock."""
     if not aside.points:
-        return set()
+        return CopyPlan(frozenset(), ())
     newest = aside.points[-1]
     now = newest.running_seconds + max(0, elapsed_seconds)
     # They age as if later points had followed them. None of those has pinned the newest, so it counts as pinned.
@@ -86,7 +90,17 @@ def leaving_aside(aside: Holdings, elapsed_seconds: float, room_bytes: int, need
     )
     outlived = expiry.expired([*aside.points, later]) - {*needed}
     needs = {point.number: aside.needs[point.number] for point in aside.points if point.number not in outlived}
-    return outlived | expiry.crowded_out(needs, aside.sizes, later, room_bytes, needed)
+    crowded = expiry.crowded_out(needs, aside.sizes, later, room_bytes, needed)
+    return CopyPlan(frozenset(outlived | crowded), (), bool(crowded))
+
+
+def reported(copies: Sequence[PointCopy]) -> PointCopy | None:
+    """Return the newest of the other hosts' last reports, with any of those hosts that lacks room."""
+    if not copies:
+        return None
+    newest = max(copies, key=lambda copy: copy.number)
+    cramped = (copy.cramped_host for copy in copies if copy.number > newest.number - HEARD_POINTS)
+    return replace(newest, cramped_host=max(cramped))
 
 
 def has_point(points: Points, number: int, stamp: float) -> bool:

@@ -165,9 +165,8 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
             lasts.append(last)
     witness = _latest(loss, [backup for backup in backups if backup in lasts])
     stamps = {backup.stamp for backup in backups}
-    expired = [each.listed_at for each in written.values() if each.stamp is not None and each.stamp not in stamps]
-    listed_at = _listed_at(witness, loss) if witness else None
-    if witness is None or any(other is None or listed_at is None or other > listed_at for other in expired):
+    expired = [each for each in written.values() if each.stamp is not None and each.stamp not in stamps]
+    if witness is None or any(_may_follow(other, witness, loss) for other in expired):
         return Rescue(queue, loss.at, None, loss)
     having_read = (backup for backup in backups[backups.index(witness) :: -1] if backup.count(queue) is not None)
     reader = next(having_read, None)
@@ -176,6 +175,17 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
     if reader is not witness:
         return Rescue(queue, loss.at, None, loss, witness, second_best=reader)
     return Rescue(queue, loss.at, witness, loss, witness)
+
+
+def _may_follow(expired: WitnessRecord, witness: Candidate, loss: PlacedLoss) -> bool:
+    """Tell whether another series' expired witness may have come after this one.
+
+    One that could not read the queue has no place in its log. As in `_latest`, its time then decides. That never
+    chooses a point, but only whether this one is offered, with its doubtful messages, or has to be named.
+    """
+    if (listed_at := _listed_at(witness, loss)) is None:
+        return True
+    return (expired.stamp or 0) > witness.stamp if expired.listed_at is None else expired.listed_at > listed_at
 
 
 def _latest(loss: PlacedLoss, lasts: Sequence[Candidate]) -> Candidate | None:

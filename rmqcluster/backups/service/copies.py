@@ -1,6 +1,7 @@
 """Keeps local points on several hosts: an instance that stands by copies those of the one that works."""
 
 import logging
+import math
 import shutil
 import time
 from collections.abc import Callable, Iterator
@@ -13,6 +14,7 @@ from rmqcluster.backups.storing.points.bound import Bound
 from rmqcluster.backups.storing.points.mirror import VolumeMirror
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.backups.storing.points.upkeep import NeededStamps
+from rmqcluster.backups.storing.points.writer import CRAMPED_SECONDS
 from rmqcluster.cluster.core.points import LastPoint, PointCopy, PointsRecord
 from rmqcluster.destinations import piped
 from rmqcluster.destinations.directory import DirectoryDestination
@@ -47,11 +49,17 @@ class VolumeCopies:
         self._alarm_bytes = 0
         storage = DirectoryStorage(self._path, self._disks)
         bound = Bound(storage, settings.local_limit_bytes, is_chosen=settings.is_limit_chosen)
-        self._mirror = VolumeMirror(storage, settings.key, bound, needed_stamps)
+        self._mirror = VolumeMirror(storage, settings.key, bound, needed_stamps, self._note_cramped)
         self._source: tuple[str, PipedStorage, Repository] | None = None  # the instance, its volume and its points
         self._followed: tuple[str, LastPoint | None] | None = None  # what the record said at the last round
         self._due_at = self._renewed_at = 0.0
+        self._cramped_at = -math.inf
         self._last_said: dict[str, str] = {}
+
+    @property
+    def is_cramped(self) -> bool:
+        """Whether the bound has lately cost this volume a copied point, or one that was set aside."""
+        return self._monotonic() - self._cramped_at < CRAMPED_SECONDS
 
     def close(self) -> None:
         self._leave_source()
@@ -79,7 +87,8 @@ class VolumeCopies:
         """Before this instance works, copy any later points from another host, so that their series goes on."""
         self._serve()
         self._leave_source()
-        self._followed = self._peers.newest_copy = None
+        self._followed = None
+        self._peers.copies.clear()
         self._alarm_bytes = record.alarm_bytes if record else 0
         last = (record.last.number, record.last.at) if record and record.last else None
         with self._logging("copy", "later points of another host are not copied"), ExitStack() as stack:
@@ -98,15 +107,16 @@ class VolumeCopies:
                 log.info("copying the later points of %s, to go on from them", best)
                 self._mirror.follow(sources[best])
 
-    def after_attempt(self) -> None:
-        """Look after the volume of the working instance."""
-        self._serve()
+    def fit_aside(self, other_bytes: int) -> int:
+        """See `VolumeMirror.fit_aside`. The working instance calls this for each point."""
         with self._logging("aside", "the points that were set aside cannot be expired"):
-            self._mirror.age_aside()
+            return self._mirror.fit_aside(other_bytes)
+        return 0
 
     def news(self) -> tuple[bool, PointCopy | None]:
         """Return whether another host may copy this one's points, and the newest copy that one has reported."""
-        return self._peers.exist, self._peers.newest_copy
+        self._serve()
+        return self._peers.exist, copying.reported(list(self._peers.copies.values()))
 
     def _copy(self, record: PointsRecord) -> None:
         if self._source is None or self._source[0] != record.instance:
@@ -120,8 +130,11 @@ class VolumeCopies:
             self._source = (record.instance, volume, Repository(volume, self._key))
         _, volume, source = self._source
         if newest := self._mirror.follow(source):
-            self._peers.tell_copied(volume, newest.number, newest.at.timestamp())
+            self._peers.tell_copied(volume, newest.number, newest.at.timestamp(), is_cramped=self.is_cramped)
             self._say("source", f"keeping a copy of the points of {record.host}")
+
+    def _note_cramped(self) -> None:
+        self._cramped_at = self._monotonic()
 
     def _tidy(self) -> None:
         with self._logging("bound", "the copy of the points cannot be kept within its bound"):

@@ -158,8 +158,6 @@ class BackupService:
         if token:
             self._turn.note(answer=answer)
         self._expire()
-        if self._copies:
-            self._copies.after_attempt()
         self._rested_at = self._monotonic() + REST_SECONDS
         self._due_at = max(began + pause, self._rested_at)
 
@@ -196,7 +194,8 @@ class BackupService:
             return
         if expired is not None:
             self._failed_expiries = 0
-            self._turn.note(is_cramped=expired.is_cramped, expiry_failure="", oldest_at=expired.oldest_at)
+            is_cramped = expired.is_cramped or bool(self._copies and self._copies.is_cramped)
+            self._turn.note(is_cramped=is_cramped, expiry_failure="", oldest_at=expired.oldest_at)
             self._say("expiry", "; ".join(expired.damage))
             if expired.lost and (said := self._turn.record):
                 log.info("these points are gone or damaged: %s", ", ".join(map(str, sorted(expired.lost))))

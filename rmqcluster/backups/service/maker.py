@@ -23,7 +23,7 @@ from rmqcluster.backups.service.settings import BackupServiceSettings
 from rmqcluster.backups.storing.points.draft import Draft
 from rmqcluster.backups.storing.points.point import PointContents
 from rmqcluster.backups.storing.points.repository import PointListing
-from rmqcluster.backups.storing.points.writer import Expired, PointWriter
+from rmqcluster.backups.storing.points.writer import Expired, FitAside, PointWriter
 from rmqcluster.base.text import printable
 from rmqcluster.broker.node.purge_detector import known_losses
 from rmqcluster.cluster.core.points import Obstacle, ObstacleKind, PointsRecord
@@ -55,7 +55,13 @@ class Made:
 class PointMaker:
     """Keep one for a whole turn, since it remembers what it has read. Methods raise RmqclusterError."""
 
-    def __init__(self, settings: BackupServiceSettings, access: BrokerAccess, database: extras.Database) -> None:
+    def __init__(
+        self,
+        settings: BackupServiceSettings,
+        access: BrokerAccess,
+        database: extras.Database,
+        fit_aside: FitAside | None = None,
+    ) -> None:
         self._settings = settings
         self._access = access
         self._tasks = extras.TaskSaver(database)
@@ -63,7 +69,12 @@ class PointMaker:
         self._storage = open_storage(settings.destination, lambda: self._disks)
         limit_bytes, is_chosen = settings.local_limit_bytes, settings.is_limit_chosen
         self._writer = PointWriter(
-            self._storage, settings.key, limit_bytes, access.needed_stamps, is_limit_chosen=is_chosen
+            self._storage,
+            settings.key,
+            limit_bytes,
+            access.needed_stamps,
+            is_limit_chosen=is_chosen,
+            fit_aside=fit_aside,
         )
         self._definitions = DefinitionsCache()
         self._may_expire = False

@@ -10,6 +10,7 @@ import socket
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +35,7 @@ class VolumePeers:
     def __init__(
         self, host: str, key: BackupKey, directory: Path, own: Address, names: Callable[[], Iterable[Address]]
     ) -> None:
-        self.newest_copy: PointCopy | None = None  # of this volume's points, as the other hosts have told it
+        self.copies: dict[str, PointCopy] = {}  # the last that each other host has reported of this volume's points
         self._host = host
         self._token = hashlib.sha256(b"rmqcluster copies of points " + key.identity.value.encode()).hexdigest()
         self._directory = directory
@@ -79,9 +80,9 @@ class VolumePeers:
                 volumes[str(host)] = volume
         return volumes
 
-    def tell_copied(self, volume: PipedStorage, number: int, at: float) -> None:
+    def tell_copied(self, volume: PipedStorage, number: int, at: float, *, is_cramped: bool = False) -> None:
         """Tell another host that this one has its point. Raises StorageFailed."""
-        volume.request(_COPIED, {"host": self._host, "number": number, "at": at})
+        volume.request(_COPIED, asdict(PointCopy(self._host, number, at, self._host if is_cramped else "")))
 
     def _greet(self, address: Address) -> tuple[str | None, PipedStorage]:
         volume = PipedStorage.connected(f"the volume at {address[0]}", address, self._token)
@@ -94,8 +95,7 @@ class VolumePeers:
 
     def _note(self, value: object) -> dict[str, Any]:
         copy: PointCopy = fields.point_copy(value)
-        if self.newest_copy is None or copy.number > self.newest_copy.number:
-            self.newest_copy = copy
+        self.copies[copy.host] = copy
         return {}
 
 

@@ -47,13 +47,14 @@ def backup_service(of_demo: bool) -> int:
     share_heap()
     if not of_demo:  # The demo finds its processes by their environment, which this would hide.
         confine()
-    new_maker = partial(PointMaker, settings, access, _demo_database if of_demo else _configured_database)
+    database = _demo_database if of_demo else _configured_database
     turn = InstanceTurn(settings.host, secrets.token_hex(16), settings.every_seconds)
     with ExitStack() as stack:
         copies = None
         if settings.is_local and not of_demo:
             peers = peers_of(settings, lambda: access.session)
             copies = stack.enter_context(closing(VolumeCopies(settings, peers, access.needed_stamps)))
+        new_maker = partial(PointMaker, settings, access, database, copies.fit_aside if copies else None)
         _run(stack.enter_context(closing(BackupService(settings, access, turn, new_maker, copies=copies))))
     return ExitCode.OK
 

@@ -79,6 +79,7 @@ class PointCopy:
     host: str
     number: int
     at: float
+    cramped_host: str = ""  # one whose copy lacks earlier points, because its volume is full
 
 
 @dataclass(frozen=True, slots=True)

@@ -274,9 +274,13 @@ def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk
 
 
 def _cramped(record: PointsRecord) -> Risk | None:
-    if not record.is_cramped:
+    if record.is_cramped:
+        volume = "the local volume"
+    elif record.copy and record.copy.cramped_host:
+        volume = f"the local volume of host {record.copy.cramped_host}"
+    else:
         return None
-    return Risk("restore points are removed before their time, because the local volume is full", _MORE_ROOM, WEEK_DAYS)
+    return Risk(f"restore points are removed before their time, because {volume} is full", _MORE_ROOM, WEEK_DAYS)
 
 
 def _unexpired(record: PointsRecord) -> Risk | None:

@@ -64,7 +64,7 @@ class World:
         turn = InstanceTurn(host, f"i{self._started}", settings.every_seconds, lambda: self.now, self._unix_seconds)
 
         def new_maker():
-            return maker.PointMaker(settings, access, lambda: self.database())
+            return maker.PointMaker(settings, access, lambda: self.database(), copies and copies.fit_aside)
 
         copies = new_copies and new_copies(settings, access)
         service = BackupService(settings, access, turn, new_maker, lambda: self.now, copies)

@@ -6,7 +6,7 @@ import sys
 import time
 
 from tests.backups.sim.ledger import Violation
-from tests.backups.sim.schedule import run_seed
+from tests.backups.sim.seeds import run_seed
 
 
 def main() -> int:

@@ -22,7 +22,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from itertools import takewhile
 
-from rmqcluster.backups.storing.points.objects import point_name
+from rmqcluster.backups.storing.points.point import Point
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.base.moments import in_both_zones
 from rmqcluster.cluster.core.points import GapKind, ObstacleKind
@@ -32,15 +32,24 @@ from rmqcluster.errors import CommandFailed
 from tests.backups.sim.cluster import CLASSIC, RECORD_BYTES, Cluster
 from tests.backups.sim.ledger import Cut, Loss, Violation, require
 from tests.backups.sim.place import Connection, Place
-from tests.backups.sim.world import BATCH_MESSAGES, EVERY_SECONDS, KEPT_POINTS, KEY, Outcome, World, parsed_record
+from tests.backups.sim.process import KEY, parsed_record
+from tests.backups.sim.world import BATCH_MESSAGES, EVERY_SECONDS, KEPT_POINTS, Outcome, World
 
 _NAMES_A_LOSS = re.compile(r"(was purged|was deleted|had disappeared).*This is the last backup from before that")
 _DOUBTFUL = re.compile(r"up to ([\d,]+) of its messages may have been consumed")
+ROOMY_BYTES = 10**8  # No seed fills a volume with this limit.
 SLACK_SECONDS = 45  # until the record is renewed, and the lease holder has read it
 
 
 def exists(point: Cut) -> bool:
-    return point_name(point.number) in point.place.share
+    return any(place.folders(point) for place in point.places)
+
+
+def opened(objects: dict[str, bytes], number: int, prefix: str = "") -> Point:
+    """Open a point among these objects, even while their place is away."""
+    place = Place("a volume")
+    place.share = objects
+    return Repository(Connection(place, prefix=prefix), KEY).point(number)
 
 
 def source_of(world: World, outcome: Outcome) -> Cut | None:
@@ -55,7 +64,9 @@ def source_of(world: World, outcome: Outcome) -> Cut | None:
     named = (
         point
         for point in world.ledger.points
-        if f"The backup is the point of {_moment(point.stamp)}, in {point.place.name}." in outcome.said
+        if any(
+            f"The backup is the point of {_moment(point.stamp)}, in {at.name}" in outcome.said for at in point.places
+        )
     )
     return max(named, key=likelihood, default=None)
 
@@ -81,13 +92,14 @@ def check_listed_points(world: World) -> None:
         return
     rows = json.JSONDecoder().raw_decode(outcome.said[outcome.said.index('{\n  "points"') :])[0]["points"]
     for row in rows:
-        place = world.places[row["place"]]
+        host, _, folder = row["place"].removesuffix(")").partition(" (")
+        place = world.places[host]
         if row.get("damaged"):
             require(place.is_tampered, "RP12", f"point {row['number']} is damaged, though nobody has touched it")
             require(outcome.code, "RP12", "the list has a damaged point, and exits with 0")
         elif place.is_mounted:
             try:
-                _check_contents(world, Repository(Connection(place, lambda _: None), KEY).point(row["number"]))
+                _check_contents(world, opened(place.share, row["number"], folder and f"{folder}/"))
             except CommandFailed as error:
                 require(place.has_rotted, "RP12", f"point {row['number']} is listed, but {error}")
 
@@ -119,7 +131,7 @@ def _is_exact(world: World, cluster: Cluster) -> bool:
     return cluster.places_losses and not any(place.is_tampered for place in world.places.values())
 
 
-def _saved(world: World, loss: Loss) -> Cut | None:
+def saved_before(world: World, loss: Loss) -> Cut | None:
     """Return the last point before a loss, if that has any of the messages which the loss has removed."""
     point = world.ledger.last_before(loss)
     return point if point and not loss.removed.isdisjoint(point.entries.get(loss.queue, ())) else None
@@ -132,10 +144,12 @@ def check_choice(
     losses = [loss for loss in world.ledger.losses if (loss.cluster, loss.queue) == (cluster.name, queue)]
     known = [loss for loss in losses if loss.is_known and loss.order < began]
     point = source_of(world, outcome)
-    is_calm = cluster.is_reachable and all(each.is_mounted and not each.is_away for each in world.places.values())
+    is_calm = cluster.is_reachable and all(
+        each.is_mounted and not each.is_away for each in world.places.values() if not each.is_destroyed
+    )
     is_exact = _is_exact(world, cluster) and is_calm
     if point is None:
-        wanted = _saved(world, known[-1]) if known and known[-1] is losses[-1] else None
+        wanted = saved_before(world, known[-1]) if known and known[-1] is losses[-1] else None
         is_replaced = any(each.cluster != cluster.name for each in world.ledger.points)
         if (
             is_exact
@@ -163,7 +177,9 @@ def check_choice(
         require("COULD NOT BE READ" in outcome.said or outcome.code != 0, "RP6", f"no gap is named: {outcome.said}")
         return
     # While a queue does not change, the points of two hosts are as good as each other.
-    undone = [last for last in map(world.ledger.last_before, losses) if last and last.entries.get(queue) == entries]
+    # Nothing tells of a point that has gone with its only host.
+    lasts = [world.ledger.last_before(loss, of_survivors=flag) for loss in losses for flag in (False, True)]
+    undone = [last for last in lasts if last and last.entries.get(queue) == entries]
     # The brokers do not report the deletion of a queue that was emptied first.
     if is_exact and all(loss.is_known for loss in losses) and named[1] != "had disappeared":
         require(undone, "RP10", f"point {point.number} is not the last one before any loss: {outcome.said}")
@@ -181,7 +197,7 @@ def check_completed(world: World, runs: list[Outcome], queues: list[str] | None,
     """Judge the runs of one restore, between which nobody has touched its queues. Only the last was undisturbed."""
     begun = next((run for run in runs if run.written), None)
     point = begun and source_of(world, begun)
-    if point is None or point.place.is_tampered:
+    if point is None or any(place.is_tampered for place in point.places):
         return
     # A restore's mark is in its own cluster, where a successor that expires the points cannot see it.
     if not exists(point) and world.writers[0] != begun.cluster and len(runs) > 1:
@@ -221,13 +237,19 @@ def check_status(world: World) -> None:
 def check_kept(world: World) -> None:
     for place in world.places.values():
         own = [point for point in world.ledger.points if point.place is place]
-        wanted = own[-KEPT_POINTS:]
+        wanted = [point for point in world.ledger.points[-KEPT_POINTS:] if point in own]
         if _is_exact(world, world.shop) and len({point.cluster for point in own}) == 1:
-            saved = [(_saved(world, loss), loss.queue) for loss in world.ledger.losses if loss.is_known]
+            saved = [(saved_before(world, loss), loss.queue) for loss in world.ledger.losses if loss.is_known]
             wanted += [point for point, queue in saved if point in own and not _is_repeated(own, point, queue)]
-        for point in () if place.is_tampered else wanted:
-            if point in own and not exists(point):
-                require(world.limit_bytes, "RP8", f"point {point.number} has expired")
+        for point in wanted:
+            if not exists(point) and not any(each.is_tampered for each in point.places):
+                keepers = [each.name for each in point.places if not is_tight(each) and each.wiped < point.arrived]
+                require(not keepers, "RP8", f"point {point.number} of {place.name} has expired in {keepers}")
+
+
+def is_tight(place: Place) -> bool:
+    """Tell whether a volume may have had to remove points for its bound."""
+    return place.limit_bytes is not None and (place.limit_bytes < ROOMY_BYTES or place.was_full)
 
 
 def _is_repeated(points: list[Cut], point: Cut, queue: str) -> bool:
@@ -236,11 +258,9 @@ def _is_repeated(points: list[Cut], point: Cut, queue: str) -> bool:
         return False
     expected = b"".join(entry.record for entry in point.entries[queue])
     for later in filter(exists, takewhile(lambda each: queue not in each.entries, points[points.index(point) + 1 :])):
-        place = Place(later.place.name)  # The real one may be away.
-        place.share = later.place.share
-        opened = Repository(Connection(place, lambda _: None), KEY).point(later.number)
-        numbers = [number for number, held in enumerate(opened.queues) if held.saved.name == queue]
-        if b"".join(batch.records for batch in opened.batches(numbers)) == expected:
+        repeated = opened(later.beside, later.number)
+        numbers = [number for number, held in enumerate(repeated.queues) if held.saved.name == queue]
+        if b"".join(batch.records for batch in repeated.batches(numbers)) == expected:
             return True
     return False
 

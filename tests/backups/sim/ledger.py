@@ -41,6 +41,9 @@ class Cut:
     number: int = 0
     arrived: int = 0
     seconds: float = 0
+    beside: dict[str, bytes] = field(default_factory=dict)  # all that its place had then
+    places: list = field(default_factory=list)  # all that have ever had it
+    is_lost: bool = False  # A host that had it was wiped, and no other had it then.
 
 
 @dataclass(eq=False)
@@ -58,13 +61,14 @@ class Ledger:
         self._orders = count(1)
         self.points: list[Cut] = []
         self.late: list[Cut] = []  # those that have arrived in the place of a point that had expired
+        self.by_manifest: dict[bytes, Cut] = {}
         self.losses: list[Loss] = []
 
     def next(self) -> int:
         return next(self._orders)
 
-    def last_before(self, loss: Loss) -> Cut | None:
+    def last_before(self, loss: Loss, *, of_survivors: bool = False) -> Cut | None:
         """Return the cluster's last point that has looked at the queue before this loss."""
-        own = [point for point in self.points if point.cluster == loss.cluster]
+        own = [point for point in self.points if point.cluster == loss.cluster and not (of_survivors and point.is_lost)]
         earlier = [point for point in own if point.listed.get(loss.queue, point.ended) < loss.order]
         return max(earlier, key=lambda point: point.began, default=None)

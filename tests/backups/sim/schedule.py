@@ -9,7 +9,8 @@ from tests.backups.sim import judge
 from tests.backups.sim.cluster import Cluster
 from tests.backups.sim.ledger import require
 from tests.backups.sim.place import Place
-from tests.backups.sim.world import EVERY_SECONDS, KEPT_POINTS, SHARE, Outcome, Process, World, utc
+from tests.backups.sim.process import Process
+from tests.backups.sim.world import EVERY_SECONDS, KEPT_POINTS, SHARE, Outcome, World, utc
 
 QUEUES = ("orders", "mails")
 ACTIONS = 22
@@ -19,22 +20,16 @@ _SKEWS = (0, 0, 7.3, 127.4, -131.7, 90_000.5, -40_000.9)
 _STEPS = ("", "", "list one", "mark", "put packs", "put points", "delete", "read parameters", "swap", "evaluate")
 
 
-def run_seed(seed: int, trace: Callable[[str], None] = lambda _: None) -> None:
-    """Raises Violation."""
-    with World(seed, LIMIT_BYTES if seed % 2 else None).patched() as world:
-        Schedule(world, trace).run()
-
-
 class Schedule:
     """A seed uses only some kinds of faults, so that the rest of its checks stay strict."""
 
-    def __init__(self, world: World, trace: Callable[[str], None]) -> None:
+    def __init__(self, world: World, trace: Callable[[str], None], hosts: tuple[str, ...]) -> None:
         self.world = world
         self.rng = world.rng
         self.shop = world.shop
         self.copy: Cluster | None = None
         self._trace = trace
-        self._hosts = ("a", "b") if self.rng.random() < 0.3 else ("a",)
+        self._hosts = hosts
 
     def run(self) -> None:
         world, rng = self.world, self.rng
@@ -47,11 +42,7 @@ class Schedule:
             self.set_a_clock()
         self._start_missing()
         world.run(1)
-        faults = [self.set_a_clock, self.kill_the_service, self.freeze_the_service, self.fail_the_destination]
-        faults += [self.damage, self.fail_the_brokers, self.flood, self.stop_the_service, self.purge_by_command]
-        faults += [] if world.limit_bytes else [self.unmount, self.restore_elsewhere]
-        actions = [self.traffic] * 4 + [self.lose, self.lose_during_a_point, self.undo, self.undo, self.wait]
-        actions += rng.sample(faults, rng.randrange(1, 5))
+        actions = self._actions()
         for _ in range(ACTIONS):
             action = rng.choice(actions)
             self._trace(f"{world.now:7.1f} {action.__name__}")
@@ -59,22 +50,43 @@ class Schedule:
             world.run(rng.choice((0, 3, 25, EVERY_SECONDS)))
             self._start_missing()
             self._trace(f"        {self._state()}")
-            judge.check_status(world)
-            judge.check_kept(world)
+            self._check()
         self._heal()
         judge.check_listed_points(world)
         for name in QUEUES:
             self.undo(name)
 
+    def _actions(self) -> list[Callable[[], None]]:
+        faults = [self.set_a_clock, self.kill_the_service, self.freeze_the_service, self.fail_the_destination]
+        faults += [self.damage, self.fail_the_brokers, self.flood, self.stop_the_service, self.purge_by_command]
+        faults += [] if self.world.limit_bytes else [self.unmount, self.restore_elsewhere]
+        actions = [self.traffic] * 4 + [self.lose, self.lose_during_a_point, self.undo, self.undo, self.wait]
+        return actions + self.rng.sample(faults, self.rng.randrange(1, 5))
+
+    def _check(self) -> None:
+        judge.check_status(self.world)
+        judge.check_kept(self.world)
+
+    def _check_restore(self, outcome: Outcome) -> None:
+        """Judge what only several hosts add to a restore."""
+
     def _state(self) -> str:
         queues = {name: len(queue.ready) + len(queue.held) for name, queue in self.shop.queues.items()}
-        points = [f"{each.place.name[-1]}{each.number}" for each in self.world.ledger.points if judge.exists(each)]
-        return f"{queues} {' '.join(points)}"
+        held = {
+            host: [
+                f"{point.place.name[-1]}{point.number}{'*' * bool(folder)}"  # A star marks one that was set aside.
+                for point in place.ever_held
+                for folder in place.folders(point)
+            ]
+            for host, place in self.world.places.items()
+        }
+        return f"{queues} " + "; ".join(f"{host}: {' '.join(points)}" for host, points in held.items() if points)
 
     def _start_missing(self) -> None:
         wanted = [(host, self.shop) for host in self._hosts] + ([("c", self.copy)] if self.copy else [])
         for host, cluster in wanted:
-            if not any(each.host == host and not each.is_dead for each in self.world.instances):
+            is_down = host in self.world.network.down
+            if not is_down and not any(each.host == host and not each.is_dead for each in self.world.instances):
                 self.world.start(host, cluster)
 
     def _heal(self) -> None:
@@ -178,6 +190,7 @@ class Schedule:
                 command.at_step(step, command.kill, rng.randrange(3 if step else 40))
             runs.append(world.restore(command, queues=(name,), at=at, add=True))
             self._trace(f"        restore {name}: {runs[-1].code}\n{runs[-1].said}")
+            self._check_restore(runs[-1])
             if at is None:
                 judge.check_choice(world, self.shop, name, runs[-1], began, is_repeated=len(runs) > 1)
 
@@ -190,12 +203,15 @@ class Schedule:
         else:
             attempt(is_disturbed=True)
         if runs and runs[-1].code is None and "done:" not in runs[-1].said and self._is_unfinished(name):
-            world.run(rng.choice((0, 2, 5)) * EVERY_SECONDS)
+            self._while_unfinished()
             attempt(is_disturbed=False)
         if runs and runs[-1].code is not None:
             judge.check_completed(world, runs, [name])
         if runs and runs[-1].code != 0:
             world.restore(abandon=True)
+
+    def _while_unfinished(self) -> None:
+        self.world.run(self.rng.choice((0, 2, 5)) * EVERY_SECONDS)
 
     def _is_unfinished(self, name: str) -> bool:
         return name in self.shop.queues and self.shop.queues[name].progress is not None
@@ -230,6 +246,7 @@ class Schedule:
 
     def fail_the_destination(self) -> None:
         place = self._place()
+        place.was_full = True
         changes = {"is_away": True, "capacity_bytes": place.size() + self.rng.randrange(6000), "loses_answers": 2}
         self._during_a_point(partial(setattr, place, *self.rng.choice(list(changes.items()))))
         self.rng.choice((self.traffic, self.lose))()
@@ -254,12 +271,7 @@ class Schedule:
             return
         name, harm = self.rng.choice(names), self.rng.choice(("delete", "delete", "cut", "change"))
         is_watched = any(point.seconds > world.now - EVERY_SECONDS for point in world.ledger.points[-1:])
-        place.is_tampered = True
-        place.harmed.add(name)
-        place.has_rotted |= harm == "change"
-        data = place.share.pop(name)
-        if harm != "delete":
-            place.share[name] = data[:-1] + (b"" if harm == "cut" else bytes([data[-1] ^ 1]))
+        place.harm(name, harm, world.ledger.next())
         self._trace(f"        {harm} {name}")
         judge.check_listed_points(world)
         if is_watched and self._hosts == ("a",) and not self.copy:

@@ -4,7 +4,7 @@ import pytest
 
 from tests.backups.sim.ledger import Violation
 from tests.backups.sim.plants import PLANTS
-from tests.backups.sim.schedule import run_seed
+from tests.backups.sim.seeds import run_seed
 
 SEARCHED_SEEDS = 600
 ONCE_FAILED = (11821, 11827, 13744, 14649, 15145, 15337)

@@ -1,12 +1,12 @@
 """Runs instances of the service and the operator's commands against clusters and places, in virtual time."""
 
-import hashlib
 import inspect
 import io
 import random
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache, partial
 from itertools import takewhile
@@ -22,25 +22,24 @@ from rmqcluster.backups.model import held
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading import brokers, cut, definitions, leader_reports
 from rmqcluster.backups.restoring import batch_source, message_requests, sources
-from rmqcluster.backups.service import access, maker
+from rmqcluster.backups.service import copies, maker, peers
 from rmqcluster.backups.service.loop import BackupService
 from rmqcluster.backups.service.settings import BackupServiceSettings
 from rmqcluster.backups.storing.points import checking, draft, manifests, object_reader, objects, packs, point
 from rmqcluster.base import parallel
-from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.retry import Retry
 from rmqcluster.cli.maintain import backup, backup_site, restore, restore_progress, wanted_backup
-from rmqcluster.cluster.core.points import POINTS_PARAMETER, REQUEST_PARAMETER, PointsRecord
+from rmqcluster.cluster.core.points import POINTS_PARAMETER, REQUEST_PARAMETER
 from rmqcluster.cluster.core.risks import BackupFacts
 from rmqcluster.cluster.status import backups as status
-from rmqcluster.cluster.store import codec, fields
-from rmqcluster.deploy.backups.keys import Undecryptable
 from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.errors import RmqclusterError
 from rmqcluster.operate import purge_point
-from tests.backups.sim.cluster import NODE, Brokers, Cluster
-from tests.backups.sim.ledger import Cut, Ledger, require
-from tests.backups.sim.place import Connection, Place
+from tests.backups.sim.cluster import NODE, Cluster
+from tests.backups.sim.ledger import Cut, Ledger, Violation, require
+from tests.backups.sim.network import Network
+from tests.backups.sim.place import Place
+from tests.backups.sim.process import KEY, Access, Killed, Process, parsed_record
 
 START = datetime(2026, 3, 2, 9, 57, tzinfo=UTC).timestamp()
 EVERY_SECONDS = 60
@@ -67,108 +66,6 @@ _REMEMBERED = ((objects, "unsealed"), (object_reader, "unsealed"), (objects, "is
 _RESTORE = inspect.getclosurevars(inspect.unwrap(restore.restore.callback)).nonlocals["function"]
 
 
-class Killed(BaseException):
-    """Ends a process. It is raised again by each later call, so no `finally` can do what a dead process could not."""
-
-
-class Key:
-    """Authenticates as age does, at a hundredth of the cost."""
-
-    fingerprint = "simulated"
-
-    def encrypt(self, data: bytes) -> bytes:
-        return hashlib.blake2b(data, digest_size=16).digest() + data
-
-    def decrypt(self, data: bytes) -> bytes:
-        if self.encrypt(data[16:]) != data:
-            raise Undecryptable("it is damaged")
-        return data[16:]
-
-
-KEY = Key()
-
-
-@dataclass(eq=False)
-class Process:
-    """An instance of the service, or a command."""
-
-    world: "World"
-    cluster: Cluster
-    host: str
-    is_dead: bool = False
-    is_busy: bool = False  # It is in the middle of a call, which something else has interrupted.
-    due: float = 0
-    service: BackupService | None = None
-    # Each is called with the name of each step, until it returns True.
-    interruptions: list[Callable[[str], object]] = field(default_factory=list)
-
-    def __post_init__(self) -> None:
-        self.brokers = Brokers(self.cluster, self.world.ledger, self.step)
-
-    def step(self, what: str) -> None:
-        self.world.now += 0.003
-        for interruption in () if self.is_dead else tuple(self.interruptions):
-            if interruption(what):
-                self.interruptions.remove(interruption)
-        if self.is_dead:
-            raise Killed
-
-    def at_step(self, beginning: str, action: Callable[[], object], skipped: int = 0) -> None:
-        """Do something once, before a step whose name has this beginning."""
-
-        def interruption(what: str) -> bool:
-            nonlocal skipped
-            skipped -= what.startswith(beginning)
-            if skipped < 0:
-                action()
-            return skipped < 0
-
-        self.interruptions.append(interruption)
-
-    def kill(self) -> None:
-        self.is_dead = True
-
-    def clock(self) -> float:
-        return self.world.true_seconds() + self.world.skews.get(self.host, 0)
-
-    def connection(self, place: Place) -> Connection:
-        return Connection(place, self.step, lambda place, name: self.world.note_write(self, place, name))
-
-
-@lru_cache(maxsize=8)
-def parsed_record(text: str) -> PointsRecord | None:
-    return codec.unsigned(text, fields.points)
-
-
-class Access(access.BrokerAccess):
-    def __init__(self, process: Process) -> None:
-        self.session = None
-        self._process = process
-
-    def brokers(self) -> Brokers:
-        self._process.brokers.connect()
-        return self._process.brokers
-
-    def disconnect(self) -> None:
-        self._process.brokers.forget_cut()
-
-    def read_record(self):
-        text = self._process.brokers.reached("read the record").points_record
-        return text, parsed_record(text)
-
-    def point_request(self):
-        return self._process.brokers.reached("read the request").point_request
-
-    def swap(self, expected, record):
-        cluster = self._process.brokers.reached("swap")
-        if cluster.points_record == expected or f'"{record.instance}"' in cluster.points_record:
-            cluster.points_record = codec.sign("key", record, None, Secret("cookie"))
-        return parsed_record(cluster.points_record)
-
-    def _global_parameters(self):
-        return self._process.brokers.reached("read parameters").parameter_rows()
-
-
 @dataclass
 class Outcome:
     code: int | None  # None if the command was killed
@@ -187,7 +84,9 @@ class World:
         self.limit_bytes = limit_bytes
         self.ledger = Ledger()
         self.skews: dict[str, float] = {}  # by host
-        self.places = {name: Place(name) for name in (("a", "b") if limit_bytes else (SHARE,))}
+        self.places = {name: Place(name, limit_bytes) for name in ("ab" if limit_bytes else (SHARE,))}
+        self.network = Network(self)
+        self.after_step: Callable[[Process], None] = lambda _: None
         self.shop = self.new_cluster("shop")
         self.writers = ["shop"]  # the last cluster that has written a point, and those that were told to take over
         self.instances: list[Process] = []
@@ -200,6 +99,25 @@ class World:
 
     def new_cluster(self, name: str) -> Cluster:
         return Cluster(name, self.ledger, self.rng, self.true_seconds)
+
+    def join(self, **limits_bytes: int) -> None:
+        """Give these hosts a volume each, and let their instances know of each other."""
+        self.places = {host: Place(host, limit_bytes) for host, limit_bytes in limits_bytes.items()}
+        self.network.hosts = tuple(self.places)
+
+    def stop(self, host: str) -> None:
+        for instance in self.instances:
+            if instance.host == host:
+                instance.kill()
+
+    def wipe(self, host: str) -> None:
+        """Stop a host, and destroy its volume."""
+        self.stop(host)
+        place = self.places[host]
+        place.share.clear()
+        place.wiped = self.ledger.next()
+        for made in place.ever_held:
+            made.is_lost |= not any(other.folders(made) for other in made.places)
 
     @contextmanager
     def patched(self) -> Iterator["World"]:
@@ -235,6 +153,12 @@ class World:
                 patch.setattr(module, "datetime", clock(self.true_seconds))
             for module in (maker, backup_site):
                 patch.setattr(module, "open_storage", lambda to, *_: current().connection(self.places[str(to)]))
+            patch.setattr(copies, "DirectoryStorage", lambda path, _: current().connection(self.places[str(path)]))
+            patch.setattr(copies, "log", SimpleNamespace(info=lambda *_: None, exception=_report_fault))
+            patch.setattr(peers, "_resolved", lambda name: {name})
+            patch.setattr(
+                peers, "PipedStorage", SimpleNamespace(connected=lambda *at: self.network.link(current(), *at))
+            )
             yield self
 
     def start(self, host: str = "a", cluster: Cluster | None = None) -> Process:
@@ -242,12 +166,17 @@ class World:
         self._started += 1
         process = Process(self, cluster or self.shop, host, due=self.now)
         destination = DirectoryDestination(Path(host if self.limit_bytes else SHARE))
-        settings = BackupServiceSettings(host, KEY, EVERY_SECONDS, destination, self.limit_bytes)
+        limit_bytes = self.limit_bytes and self.places[host].limit_bytes
+        settings = BackupServiceSettings(host, KEY, EVERY_SECONDS, destination, limit_bytes)
         turn = InstanceTurn(host, f"i{self._started}", EVERY_SECONDS, lambda: self.now, process.clock)
         way = Access(process)
-        process.service = BackupService(
-            settings, way, turn, lambda: maker.PointMaker(settings, way, lambda: None), lambda: self.now
-        )
+        copying = None
+        if settings.is_local:
+            others = self.network.peers(process)
+            with self._as(process):
+                copying = copies.VolumeCopies(settings, others, way.needed_stamps, lambda: self.now)
+        new_maker = partial(maker.PointMaker, settings, way, lambda: None, copying and copying.fit_aside)
+        process.service = BackupService(settings, way, turn, new_maker, lambda: self.now, copying)
         self.instances.append(process)
         return process
 
@@ -263,20 +192,24 @@ class World:
                 pause = due.service.step()
                 due.due = self.now + max(pause, 0.001)
             self._inspect(due.cluster)
+            self.after_step(due)
         self.now = max(self.now, end)
 
     def note_write(self, process: Process, place: Place, name: str) -> None:
         cluster = process.cluster.name
-        if self.limit_bytes:
-            used = sum(len(data) for name, data in place.share.items() if name.startswith(objects.PACKS))
-            require(used <= self.limit_bytes, "RP7", f"{place.name} has {used} bytes of packs")
-        is_point = (
-            name.startswith(objects.POINTS) and b'"abandoned":' not in objects.unsealed(KEY, place.objects[name])[:90]
-        )
-        attempt = process.brokers.cut
-        if is_point and place.is_mounted and attempt and not attempt.arrived:
+        if place.limit_bytes and name.startswith(objects.PACKS):
+            used = place.size(objects.PACKS)
+            require(used <= place.limit_bytes, "RP7", f"{place.name} has {used} bytes of packs")
+        if f"{objects.POINTS}/" not in name or not place.is_mounted:
+            return
+        data, attempt = place.share[name], process.brokers.cut
+        if known := self.ledger.by_manifest.get(data):
+            place.note(known, name)
+        elif attempt and not attempt.arrived and b'"abandoned":' not in objects.unsealed(KEY, data)[:90]:
             attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
-            attempt.arrived = self.ledger.next()
+            attempt.arrived, attempt.beside = self.ledger.next(), dict(place.share)
+            self.ledger.by_manifest[data] = attempt
+            place.note(attempt, name)
             if any(other > name for other in place.share if other.startswith(objects.POINTS)):
                 self.ledger.late.append(attempt)
                 return
@@ -330,7 +263,8 @@ class World:
         """Return what the status says about points, and its risks by their kind."""
         facts = self._inspect(cluster or self.shop)
         holder = SimpleNamespace(node=NODE, backups=facts, inspected_seconds=0)
-        store = SimpleNamespace(written={NODE: self.true_seconds()})
+        members = {host: SimpleNamespace(host=host) for host in self.network.hosts}
+        store = SimpleNamespace(written={NODE: self.true_seconds()}, announcements=members)
         picture = SimpleNamespace(coordinator=holder, sources=SimpleNamespace(store=store))
         return status.described(picture), {kind: risk for kind, risk in status.risks(picture) if risk}
 
@@ -395,6 +329,10 @@ class World:
 def utc(seconds: float) -> str:
     """Return a Unix time as `--at` takes it."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def _report_fault(_text: str) -> None:
+    raise Violation("RP12", f"copying has a fault: {sys.exception()!r}")
 
 
 def _decoded(decode: Callable, known: dict, content: bytes, name: str, place: object) -> object:

@@ -4,7 +4,7 @@ A manifest is written after its objects, and deleted before them. So a kill leav
 uses the objects that have arrived.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
 from rmqcluster.backups.deciding import copying
@@ -12,6 +12,7 @@ from rmqcluster.backups.deciding.copying import Holdings
 from rmqcluster.backups.model.summary import PointSummary
 from rmqcluster.backups.storing.points import aside, objects
 from rmqcluster.backups.storing.points.bound import Bound, PointTooLarge
+from rmqcluster.backups.storing.points.checking import ObjectCheck
 from rmqcluster.backups.storing.points.manifests import PointManifest
 from rmqcluster.backups.storing.points.objects import Damaged, Stored, point_name
 from rmqcluster.backups.storing.points.packs import Pack
@@ -26,13 +27,25 @@ from rmqcluster.errors import Busy
 
 
 class VolumeMirror:
-    """Every method raises StorageFailed, ForeignRepository or NewerPointFormat, and what `needed_stamps` raises."""
+    """Every method raises StorageFailed, ForeignRepository or NewerPointFormat, and what `needed_stamps` raises.
 
-    def __init__(self, storage: DirectoryStorage, key: BackupKey, bound: Bound, needed_stamps: NeededStamps) -> None:
+    `note_cramped` is called whenever the bound costs a point before its time.
+    """
+
+    def __init__(
+        self,
+        storage: DirectoryStorage,
+        key: BackupKey,
+        bound: Bound,
+        needed_stamps: NeededStamps,
+        note_cramped: Callable[[], None] = lambda: None,
+    ) -> None:
         self.repository = Repository(storage, key)
         self._storage = storage
         self._bound = bound
         self._needed_stamps = needed_stamps
+        self._note_cramped = note_cramped
+        self._check = ObjectCheck(self.repository.reader)
         self._upkeep = RepositoryUpkeep(self.repository, storage, needed_stamps)
 
     def follow(self, source: Repository) -> PointSummary | None:
@@ -57,10 +70,12 @@ class VolumeMirror:
         for number in wanted:
             with suppress(Damaged):  # It has just expired there, or its bytes have changed.
                 self._copy_objects(source, offered[number], theirs, sizes)
+                if number == wanted[0]:
+                    self._repair(source, offered[number], sizes)
                 if own.findings.get(number) != offered[number]:
                     self._storage.put(point_name(number), source.manifest_bytes(offered[number]))
                 arrived.append(offered[number].summary)
-        self.age_aside()
+        self.fit_aside(sum(sizes.values()))
         return max(arrived, key=lambda point: point.number, default=None)
 
     def tidy(self) -> None:
@@ -69,12 +84,15 @@ class VolumeMirror:
         if sum(sizes.values()) > self._bound.usable_bytes(sizes):
             self._make_room(Holdings())
         else:
-            self.age_aside()
+            self.fit_aside(sum(sizes.values()))
 
-    def age_aside(self) -> None:
-        """Remove the points that were set aside, once they have expired or the other points need their room."""
+    def fit_aside(self, other_bytes: int) -> int:
+        """Remove the points that were set aside, once they have expired or do not fit beside `other_bytes`.
+
+        Return the bytes that remain only for their sake.
+        """
         if not (folders := aside.folders(self._storage)):
-            return
+            return 0
         listing, sizes = self._upkeep.look()
         now = listing.points[-1].running_seconds if listing.points else 0
         stores = {folder: self._storage.below(folder) for folder in folders}
@@ -85,22 +103,26 @@ class VolumeMirror:
         looks = {folder: upkeep.look() for folder, upkeep in upkeeps.items()}
         # A pack that several repositories have is one file with several names.
         everything = {name: size for _, found in looks.values() for name, size in found.items()} | sizes
-        room_bytes = self._bound.usable_bytes(everything) - sum(sizes.values())
+        room_bytes = self._bound.usable_bytes(everything) - other_bytes
+        kept_bytes = 0
         counted = sizes.keys() - listing.sizes.keys()
         since = {folder: self._since(folder, now) for folder in folders}
         for folder in sorted(folders, key=lambda folder: (since[folder], folder), reverse=True):
             upkeep, (found, found_sizes) = upkeeps[folder], looks[folder]
             extra = {name: size for name, size in found_sizes.items() if name not in counted}
             held = Holdings(found.points, upkeep.needs(found, found_sizes), extra)
-            going = copying.leaving_aside(held, now - since[folder], room_bytes, upkeep.needed(found))
-            if len(upkeep.remove(going, found, found_sizes)) == len(found.points):
+            planned = copying.leaving_aside(held, now - since[folder], room_bytes - kept_bytes, upkeep.needed(found))
+            if planned.is_cramped:
+                self._note_cramped()
+            if len(upkeep.remove(planned.going, found, found_sizes)) == len(found.points):
                 self._storage.delete_folder(folder)
                 self._storage.delete(folder + aside.MARK)
                 continue
             found, found_sizes = upkeep.look()
             upkeep.delete(upkeep.strays(found, found_sizes))
-            room_bytes -= sum(extra.get(name, 0) for name in found_sizes)
+            kept_bytes += sum(extra.get(name, 0) for name in found_sizes)
             counted |= found_sizes.keys() - found.sizes.keys()
+        return kept_bytes
 
     def _since(self, folder: str, now: float) -> float:
         """Return the running clock at which a folder was set aside. If its mark is damaged, that begins again."""
@@ -128,12 +150,15 @@ class VolumeMirror:
         for name in names:
             self._storage.delete(name)
 
-    def _make_room(self, theirs: Holdings) -> tuple[int, ...]:
+    def _make_room(self, theirs: Holdings, reserved_bytes: int = 0) -> tuple[int, ...]:
         """Remove the points and objects that are to go, and return the source's points that are wanted."""
         self._storage.discard_unfinished()
         listing, sizes = self._upkeep.look()
         own = Holdings(listing.points, self._upkeep.needs(listing, sizes), sizes)
-        planned = copying.plan(own, theirs, self._bound.usable_bytes(sizes), self._upkeep.needed(listing))
+        usable_bytes = self._bound.usable_bytes(sizes)
+        planned = copying.plan(own, theirs, usable_bytes - reserved_bytes, self._upkeep.needed(listing))
+        if planned.is_cramped:
+            self._note_cramped()
         coming = {name for number in planned.wanted for name in theirs.needs[number]}
         self._upkeep.remove_manifests(planned.going, listing)
         # The source has long passed these numbers, and nothing can be read from their manifests.
@@ -141,8 +166,12 @@ class VolumeMirror:
         unreadable = (number for number, found in listing.findings.items() if not isinstance(found, PointManifest))
         self._upkeep.delete([point_name(number) for number in unreadable if number < passed])
         listing, sizes = self._upkeep.look()
-        self._upkeep.delete(set(sizes).difference(listing.sizes, coming, *self._upkeep.needs(listing, sizes).values()))
-        self.age_aside()
+        staying = coming.union(listing.sizes, *self._upkeep.needs(listing, sizes).values())
+        self._upkeep.delete(sizes.keys() - staying)
+        staying_bytes = sum(theirs.sizes[name] if name in coming else sizes.get(name, 0) for name in staying)
+        aside_bytes = self.fit_aside(staying_bytes)
+        if aside_bytes > max(reserved_bytes, usable_bytes - staying_bytes):  # A restore needs those, so others go.
+            return self._make_room(theirs, aside_bytes)
         return planned.wanted
 
     def _copy_objects(
@@ -155,6 +184,15 @@ class VolumeMirror:
             for stored in _among(missing, _objects_of(source, manifest)):
                 self._storage.put(stored.name, source.reader.fetch(stored))
                 sizes[stored.name] = stored.size
+
+    def _repair(self, source: Repository, manifest: PointManifest, sizes: dict[str, int]) -> None:
+        """Read a share of a point's objects, and copy those again that have changed here. Raises Damaged.
+
+        New points share old packs, so one bad pack would otherwise spoil all later copies.
+        """
+        for stored in sorted(self._check.run(_objects_of(source, manifest), sizes)):
+            self._storage.put(stored.name, source.reader.fetch(stored))
+            self._check.damaged.remove(stored)
 
     def _usable_bytes(self) -> int:
         return self._bound.usable_bytes(self._upkeep.look()[1])

@@ -1,7 +1,8 @@
 """Fetches a repository's objects and documents, and checks each against the reference to it."""
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from rmqcluster.backups.storing.points import deltas
 from rmqcluster.backups.storing.points.manifests import Document
@@ -19,6 +20,7 @@ class ObjectReader:
     def __init__(self, storage: ReadableStorage, key: BackupKey) -> None:
         self.storage = storage
         self.key = key
+        self.spares: Sequence[ObjectReader] = ()  # of other places, which may have the same objects
 
     def get(self, name: str) -> bytes | None:
         """Return an object's encrypted bytes, or None if it is missing.
@@ -37,7 +39,16 @@ class ObjectReader:
             raise Damaged(self.storage, name, f"cannot be read, unlike other objects there ({error})") from error
 
     def fetch(self, stored: Stored) -> bytes:
-        """Return an object's encrypted bytes."""
+        """Return an object's encrypted bytes, from a spare if they cannot be had here."""
+        try:
+            return self._fetch_own(stored)
+        except (Damaged, StorageFailed):
+            for spare in self.spares:
+                with suppress(Damaged, StorageFailed):
+                    return spare._fetch_own(stored)
+            raise
+
+    def _fetch_own(self, stored: Stored) -> bytes:
         data = self.get(stored.name)
         if data is None:
             raise Damaged(self.storage, stored.name, "is missing")

@@ -132,6 +132,8 @@ def read(storages: Sequence[ReadableStorage], key: BackupKey) -> PointList:
         repository: listing.only(point.summary for point in points)
         for (repository, listing), points in zip(listings.items(), series, strict=True)
     }
+    for repository in listings:  # Only now, so that each one's damage is its own.
+        repository.reader.spares = [other.reader for other in listings if other is not repository]
     # Within a repository the numbers give the order, which holds even if the clock was set back.
     merged = heapq.merge(*series, key=lambda point: point.at)
     return PointList(list(merged), list(map(str, errors)), listings)

@@ -4,8 +4,9 @@ A point exists once its manifest does, and that is written last. Its number is c
 removed only when the number that it was written for is taken. So a second writer costs points, but damages none.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
+from functools import partial
 
 from rmqcluster.backups.deciding import expiry
 from rmqcluster.backups.model.held import HeldQueue
@@ -22,6 +23,7 @@ from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.destinations.storage import Storage
 
 CRAMPED_SECONDS = expiry.DAY  # how long the warning lasts, on the running clock
+FitAside = Callable[[int], int]  # see `VolumeMirror.fit_aside`
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,9 +49,11 @@ class PointWriter:
         needed_stamps: NeededStamps = tuple,
         *,
         is_limit_chosen: bool = True,
+        fit_aside: FitAside | None = None,
     ) -> None:
         self.repository = Repository(storage, key)
         self._storage = storage
+        self._fit_aside = fit_aside or (lambda _: 0)
         self._upkeep = RepositoryUpkeep(self.repository, storage, needed_stamps)
         self._check = ObjectCheck(self.repository.reader)
         self._bound = None if limit_bytes is None else Bound(storage, limit_bytes, is_chosen=is_limit_chosen)
@@ -86,7 +90,9 @@ class PointWriter:
             fixed_bytes = _fixed_bytes(listing, needs, sizes, self._upkeep.needed(listing))
             needed_bytes = fixed_bytes - _fixed_bytes(listing, needs, sizes, ())
             usable_bytes = self._bound.usable_bytes(sizes)
-            room = VolumeRoom(self._bound, usable_bytes, sum(sizes.values()), fixed_bytes, needed_bytes, self._shrink)
+            used_bytes = sum(sizes.values()) + self._fit_aside(sum(sizes.values()))
+            shrink = partial(self._shrink, usable_bytes)
+            room = VolumeRoom(self._bound, usable_bytes, used_bytes, fixed_bytes, needed_bytes, shrink)
         number = listing.highest_number + 1
         newest = next(reversed(listing.points), None)
         origin = objects.origin(str(self._storage), newest.at if newest else None)
@@ -142,16 +148,19 @@ class PointWriter:
             lost.remove(stored)
         return point
 
-    def _shrink(self, limit_bytes: int) -> int:
+    def _shrink(self, usable_bytes: int, limit_bytes: int) -> int:
         """Remove points until the others fit into `limit_bytes`, if that can be done. Return what they take then."""
         listing, sizes = self._upkeep.look()
         needs = self._upkeep.needs(listing, sizes)
         needed = self._upkeep.needed(listing)
         if _fixed_bytes(listing, needs, sizes, needed) > limit_bytes:
             return _size_of(needs, needs, sizes)
+        new_bytes = usable_bytes - limit_bytes
+        limit_bytes -= self._fit_aside(new_bytes + _size_of(needs, needs, sizes))  # What was set aside goes first.
         numbers = self._upkeep.remove(self._crowded_out(listing, sizes, limit_bytes, set(), needed), listing, sizes)
         self._upkeep.delete(self._upkeep.strays(listing, sizes))  # The bound comes before their period of grace.
-        return _size_of(needs.keys() - numbers, needs, sizes)
+        kept_bytes = _size_of(needs.keys() - numbers, needs, sizes)
+        return kept_bytes + self._fit_aside(new_bytes + kept_bytes)
 
     def _crowded_out(
         self, listing: PointListing, sizes: Mapping[str, int], limit_bytes: int, gone: set[int], needed: set[int]

@@ -1,0 +1,116 @@
+"""Judges local points on several hosts, from the ledger and the bytes in each volume.
+
+RP8  A copy lacks the last point before a loss only with a warning.
+RP12 When the status calls a point copied, both hosts have all its bytes. It warns of points that stay on one host.
+     Once faults have ended, points are copied again. A restore uses a sound copy if there is one.
+"""
+
+from functools import lru_cache
+
+from rmqcluster.backups.storing.points.objects import point_name
+from rmqcluster.cluster.core.risks import RiskKind
+from rmqcluster.cluster.status.backups import LATE_SECONDS
+from rmqcluster.errors import CommandFailed
+from tests.backups.sim import judge
+from tests.backups.sim.ledger import Cut, require
+from tests.backups.sim.place import Place
+from tests.backups.sim.process import Process, parsed_record
+from tests.backups.sim.world import Outcome, World
+
+
+@lru_cache(maxsize=256)
+def _objects(point: Cut) -> dict[str, bytes] | None:
+    """Return what a point consists of, or None if some of that was already damaged when it was made."""
+    try:
+        opened = judge.opened(point.beside, point.number)
+    except CommandFailed:
+        return None
+    needed = [*opened.stored.objects, *(pack.stored for pack in opened.packs)]
+    if not all(stored.matches(point.beside.get(stored.name, b"")) for stored in needed):
+        return None
+    return {name: point.beside[name] for name in (point_name(point.number), *(stored.name for stored in needed))}
+
+
+def is_whole(point: Cut, place: Place, folder: str = "") -> bool:
+    objects = _objects(point)
+    return objects is not None and all(place.share.get(folder + name) == data for name, data in objects.items())
+
+
+def _is_harmed(point: Cut, place: Place, since: int) -> bool:
+    """Tell whether the point has lost bytes there of which the service cannot know yet."""
+    objects = _objects(point)
+    return objects is None or place.wiped > since or any(place.harmed.get(name, 0) > since for name in objects)
+
+
+class HostJudge:
+    """Call `watch` after each step of an instance, so that it sees everything that the status ever says."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._turn = "", 0.0  # the working instance, and since when it works
+        self._judged: tuple | None = None
+
+    def watch(self, _: Process) -> None:
+        record = parsed_record(self._world.shop.points_record)
+        if record and record.instance != self._turn[0]:
+            self._turn = record.instance, self._world.now
+        if record and self._judged != (record.last, record.copy):
+            self._judged = record.last, record.copy
+            self.check_claim()
+
+    def check_claim(self) -> None:
+        world = self._world
+        said, risks = world.status()
+        if not (said.last_point and said.last_point.also_on):
+            return
+        source, copy = world.places[said.last_point.place], world.places[said.last_point.also_on]
+        require(source is not copy, "RP12", f"one host counts twice: {said.text}")
+        made = [each for each in world.ledger.points if (each.place, each.number) == (source, said.last_point.number)]
+        if not made or made[-1] is not world.ledger.points[-1]:
+            # The record lags behind the next point, which may need its room. `check_warned` bounds that lag.
+            require(any(copy in each.places for each in made), "RP12", f"it was never copied: {said.text}")
+            return
+        point = made[-1]
+        for place in (source, copy):
+            is_true = is_whole(point, place) or _is_harmed(point, place, point.began)
+            require(is_true, "RP12", f"{place.name} lacks point {point.number}: {said.text}")
+        for loss in world.ledger.losses if world.shop.places_losses else ():
+            saved = loss.is_known and loss.order < point.began and judge.saved_before(world, loss)
+            if saved and is_whole(saved, source) and not _is_harmed(saved, source, 0):
+                is_safe = any(is_whole(saved, copy, folder) for folder in copy.folders(saved))
+                is_named = RiskKind.POINT_ROOM in risks or _is_harmed(saved, copy, point.began)
+                require(is_safe or is_named, "RP8", f"{copy.name} lacks point {saved.number} in silence: {said.text}")
+
+    def check_warned(self) -> None:
+        world, alone = self._world, None
+        for point in reversed(world.ledger.points):
+            if len(point.places) > 1:
+                break
+            alone = point
+        # A new instance gives the others the whole time again, since they may have been as unable to run as it was.
+        seconds = world.now - max(alone.seconds, self._turn[1]) if alone else 0
+        if seconds > LATE_SECONDS + judge.SLACK_SECONDS:
+            said, risks = world.status()
+            is_named = risks.keys() & {RiskKind.POINT_COPIES, RiskKind.POINTS}
+            require(is_named, "RP12", f"points are on one host for {seconds:.0f} s, in silence: {said.text}")
+
+    def check_copied(self, since_seconds: float) -> None:
+        """Require that each host with room has a point from after this time, at which all faults had ended."""
+        world = self._world
+        later = [point for point in world.ledger.points if point.seconds > since_seconds]
+        for place in world.places.values():
+            if not (place.is_destroyed or judge.is_tight(place)):
+                is_copied = any(is_whole(point, place) or _is_harmed(point, place, point.began) for point in later)
+                require(is_copied, "RP12", f"{place.name} copies no point: {world.status()[0].text}")
+        living = [place for place in world.places.values() if not place.is_destroyed]
+        if len(living) > 1 and not any(judge.is_tight(place) or place.has_rotted for place in living):
+            said, risks = world.status()
+            is_told = RiskKind.POINT_COPIES not in risks and "only on host" not in said.text
+            require(is_told, "RP12", f"the status knows of no copy: {said.text}, {risks}")
+
+    def check_restore(self, outcome: Outcome) -> None:
+        point = judge.source_of(self._world, outcome)
+        if point and outcome.code and ("is damaged" in outcome.said or "is missing" in outcome.said):
+            places = [place for place in point.places if not place.is_away]
+            is_sound = any(is_whole(point, place, folder) for place in places for folder in place.folders(point))
+            require(not is_sound, "RP12", f"a sound copy of point {point.number} is not used: {outcome.said}")
