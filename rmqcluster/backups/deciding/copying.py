@@ -94,13 +94,19 @@ def leaving_aside(aside: Holdings, elapsed_seconds: float, room_bytes: int, need
     return CopyPlan(frozenset(outlived | crowded), (), bool(crowded))
 
 
-def reported(copies: Sequence[PointCopy]) -> PointCopy | None:
-    """Return the newest of the other hosts' last reports, with any of those hosts that lacks room."""
+def has_more(own: Points, theirs: Points) -> bool:
+    """Tell whether a copy keeps points that its source lacks, and which therefore nobody copies."""
+    return bool({point.number for point in own} - {point.number for point in theirs} - expiry.expired(own))
+
+
+def reported(copies: Sequence[PointCopy], own_sole_host: str) -> PointCopy | None:
+    """Return the newest of the other hosts' last reports, with what any host has said of its earlier points."""
     if not copies:
         return None
     newest = max(copies, key=lambda copy: copy.number)
-    cramped = (copy.cramped_host for copy in copies if copy.number > newest.number - HEARD_POINTS)
-    return replace(newest, cramped_host=max(cramped))
+    heard = [copy for copy in copies if copy.number > newest.number - HEARD_POINTS]
+    sole_host = own_sole_host or max(copy.sole_host for copy in heard)
+    return replace(newest, cramped_host=max(copy.cramped_host for copy in heard), sole_host=sole_host)
 
 
 def has_point(points: Points, number: int, stamp: float) -> bool:

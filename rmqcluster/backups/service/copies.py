@@ -42,6 +42,7 @@ class VolumeCopies:
     ) -> None:
         assert isinstance(settings.destination, DirectoryDestination)
         assert settings.local_limit_bytes is not None
+        self._host = settings.host
         self._key = settings.key
         self._path = settings.destination.path
         self._peers = peers
@@ -116,7 +117,8 @@ class VolumeCopies:
     def news(self) -> tuple[bool, PointCopy | None]:
         """Return whether another host may copy this one's points, and the newest copy that one has reported."""
         self._serve()
-        return self._peers.exist, copying.reported(list(self._peers.copies.values()))
+        sole_host = self._host if self._mirror.has_aside else ""
+        return self._peers.exist, copying.reported(list(self._peers.copies.values()), sole_host)
 
     def _copy(self, record: PointsRecord) -> None:
         if self._source is None or self._source[0] != record.instance:
@@ -130,7 +132,10 @@ class VolumeCopies:
             self._source = (record.instance, volume, Repository(volume, self._key))
         _, volume, source = self._source
         if newest := self._mirror.follow(source):
-            self._peers.tell_copied(volume, newest.number, newest.at.timestamp(), is_cramped=self.is_cramped)
+            cramped_host = self._host if self.is_cramped else ""
+            sole_host = self._host if self._mirror.has_aside or self._mirror.has_more else ""
+            copy = PointCopy(self._host, newest.number, newest.at.timestamp(), cramped_host, sole_host)
+            self._peers.tell_copied(volume, copy)
             self._say("source", f"keeping a copy of the points of {record.host}")
 
     def _note_cramped(self) -> None:

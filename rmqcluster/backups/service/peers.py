@@ -80,9 +80,9 @@ class VolumePeers:
                 volumes[str(host)] = volume
         return volumes
 
-    def tell_copied(self, volume: PipedStorage, number: int, at: float, *, is_cramped: bool = False) -> None:
+    def tell_copied(self, volume: PipedStorage, copy: PointCopy) -> None:
         """Tell another host that this one has its point. Raises StorageFailed."""
-        volume.request(_COPIED, asdict(PointCopy(self._host, number, at, self._host if is_cramped else "")))
+        volume.request(_COPIED, asdict(copy))
 
     def _greet(self, address: Address) -> tuple[str | None, PipedStorage]:
         volume = PipedStorage.connected(f"the volume at {address[0]}", address, self._token)

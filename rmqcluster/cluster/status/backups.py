@@ -144,7 +144,9 @@ def _summary(reading: _Reading, point: PointStatus | None) -> str:
         reach_seconds = reading.age(facts.points.oldest_at)
         reach = "" if reach_seconds is None else f"; points reach back {duration(reach_seconds)}"
         lacking = f"; it lacks {', and '.join(gap.text for gap in point.gaps)}" if point.gaps else ""
-        return f"last restore point {duration(point.age_seconds)} ago, {place}{lacking}{reach}"
+        sole_host = facts.points.copy and facts.points.copy.sole_host
+        sole = f"; host {sole_host} has earlier ones that are not copied" if sole_host else ""
+        return f"last restore point {duration(point.age_seconds)} ago, {place}{lacking}{reach}{sole}"
     if facts.points is not None:
         cause = f": {_cause(reading, facts.points)[0]}" if facts.points.obstacle else ""
         return f"no restore point yet{cause}"

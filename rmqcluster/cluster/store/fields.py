@@ -234,7 +234,7 @@ progress_list = each(
 _gap = record(Gap, {word: "kind", remark: "detail", amount: "queues messages"}, {amount: "uncounted"})
 _obstacle = record(Obstacle, {word: "kind", remark: "detail"})
 _answer = record(PointAnswer, {word: "token"}, {number: "number", _obstacle: "obstacle", _short_texts: "lacking"})
-point_copy = record(PointCopy, {word: "host", number: "number", seconds: "at"}, {remark: "cramped_host"})
+point_copy = record(PointCopy, {word: "host", number: "number", seconds: "at"}, {remark: "cramped_host sole_host"})
 points = record(
     PointsRecord,
     {word: "host instance", seconds: "every_seconds renewed_at since"},

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace
+from unittest.mock import ANY
 
 import pytest
 
@@ -88,7 +89,7 @@ def test_a_point_goes_once_it_has_expired_by_the_rules_and_at_the_source(source,
     ],
 )
 def test_a_small_volume_keeps_the_newest_points_that_fit(usable_bytes, needed, going, wanted):
-    assert copying.plan(holdings(1, 2, 3), holdings(1, 2, 3, 4), usable_bytes, needed) == CopyPlan(going, wanted)
+    assert copying.plan(holdings(1, 2, 3), holdings(1, 2, 3, 4), usable_bytes, needed) == CopyPlan(going, wanted, ANY)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +107,7 @@ def test_a_small_volume_keeps_the_newest_points_that_fit(usable_bytes, needed, g
 def test_points_that_were_set_aside_go_on_ageing(elapsed_seconds, room_bytes, needed, going):
     aside = holdings(1, 2, 3, point(4, pins=(Pin(2, "purge"),)))
 
-    assert copying.leaving_aside(aside, elapsed_seconds, room_bytes, needed) == going
+    assert copying.leaving_aside(aside, elapsed_seconds, room_bytes, needed) == CopyPlan(going, (), room_bytes == 20)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Judges local points on several hosts, from the ledger and the bytes in each volume.
 
-RP8  A copy lacks the last point before a loss only with a warning.
+RP8  When the status calls a point copied, so is the last one before each loss, or the status says otherwise.
 RP12 When the status calls a point copied, both hosts have all its bytes. It warns of points that stay on one host.
      Once faults have ended, points are copied again. A restore uses a sound copy if there is one.
 """
@@ -34,6 +34,10 @@ def _objects(point: Cut) -> dict[str, bytes] | None:
 def is_whole(point: Cut, place: Place, folder: str = "") -> bool:
     objects = _objects(point)
     return objects is not None and all(place.share.get(folder + name) == data for name, data in objects.items())
+
+
+def has_whole(point: Cut, place: Place) -> bool:
+    return any(is_whole(point, place, folder) for folder in place.folders(point))
 
 
 def _is_harmed(point: Cut, place: Place, since: int) -> bool:
@@ -76,10 +80,13 @@ class HostJudge:
             require(is_true, "RP12", f"{place.name} lacks point {point.number}: {said.text}")
         for loss in world.ledger.losses if world.shop.places_losses else ():
             saved = loss.is_known and loss.order < point.began and judge.saved_before(world, loss)
-            if saved and is_whole(saved, source) and not _is_harmed(saved, source, 0):
-                is_safe = any(is_whole(saved, copy, folder) for folder in copy.folders(saved))
-                is_named = RiskKind.POINT_ROOM in risks or _is_harmed(saved, copy, point.began)
-                require(is_safe or is_named, "RP8", f"{copy.name} lacks point {saved.number} in silence: {said.text}")
+            if not saved or any(_is_harmed(saved, place, point.began) for place in (source, copy)):
+                continue
+            holders = [place.name for place in (source, copy) if has_whole(saved, place)]
+            # Only what the working host offers is copied. The status has to name a host that has more.
+            is_offered = is_whole(saved, source)
+            is_named = RiskKind.POINT_ROOM in risks or (not is_offered and "that are not copied" in said.text)
+            require(len(holders) != 1 or is_named, "RP8", f"only {holders} has point {saved.number}: {said.text}")
 
     def check_warned(self) -> None:
         world, alone = self._world, None
@@ -111,6 +118,5 @@ class HostJudge:
     def check_restore(self, outcome: Outcome) -> None:
         point = judge.source_of(self._world, outcome)
         if point and outcome.code and ("is damaged" in outcome.said or "is missing" in outcome.said):
-            places = [place for place in point.places if not place.is_away]
-            is_sound = any(is_whole(point, place, folder) for place in places for folder in place.folders(point))
+            is_sound = any(has_whole(point, place) for place in point.places if not place.is_away)
             require(not is_sound, "RP12", f"a sound copy of point {point.number} is not used: {outcome.said}")

@@ -6,11 +6,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from rmqcluster.backups.deciding import choosing, expiry, point_requests, rescues, rules, succession
+from rmqcluster.backups.deciding import choosing, copying, expiry, point_requests, rescues, rules, succession
 from rmqcluster.backups.reading.leader_reports import QueueReading
 from rmqcluster.backups.restoring import restore_mark
+from rmqcluster.backups.service.copies import VolumeCopies
+from rmqcluster.backups.storing.points import point_list
+from rmqcluster.backups.storing.points.mirror import VolumeMirror
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.backups.storing.points.upkeep import RepositoryUpkeep
+from rmqcluster.backups.storing.points.writer import PointWriter
+from rmqcluster.cluster.core.points import PointsRecord
 from rmqcluster.cluster.core.risks import BackupFacts
 
 
@@ -29,7 +34,8 @@ class Plant(NamedTuple):
         defined: dict = {}
         exec("from __future__ import annotations\n" + self.source(), self.function.__globals__, defined)
         original = self.function.__code__
-        self.function.__code__ = defined[self.function.__name__].__code__
+        planted = defined[self.function.__name__]
+        self.function.__code__ = getattr(planted, "fget", planted).__code__
         try:
             yield
         finally:
@@ -64,4 +70,20 @@ PLANTS = {
     ),
     "a purge overlooks a gap": Plant(point_requests.lacking, "queue.omission in UNSAVED or ", ""),
     "clocks expire points": Plant(expiry.running_seconds, ", every_seconds), 3)", ", 10**9), 3)"),
+    "only the newest point is copied": Plant(VolumeMirror.follow, "in wanted:", "in wanted[:1]:"),
+    "a copy drops what its source lacks": Plant(copying.plan, "expiry.expired(points) - offered", "held - offered"),
+    "forked points are dropped": Plant(VolumeMirror._set_aside, "in (*sorted(packs), *names):", "in ():"),
+    "forked points lose their packs": Plant(VolumeMirror._set_aside, "(*sorted(packs), *names)", "names"),
+    "a copy ignores a restore's mark": Plant(VolumeMirror.__init__, "storage, needed_stamps)", "storage, tuple)"),
+    "a copy ignores its bound": Plant(VolumeMirror._make_room, "usable_bytes - reserved_bytes", "10**9"),
+    "what is set aside takes no room": Plant(PointWriter.__init__, "fit_aside or (", "("),
+    "a cramped copy is silent": Plant(VolumeCopies._copy, "if self.is_cramped", "if False"),
+    "uncopied earlier points are not named": Plant(VolumeCopies._copy, "self._mirror.has_aside or ", ""),
+    "any copy counts for the newest point": Plant(
+        PointsRecord.is_last_copied.fget,
+        " and (self.copy.number, self.copy.at) == (self.last.number, self.last.at)",
+        "",
+    ),
+    "points stay on one host in silence": Plant(PointsRecord.with_copy, "uncopied_since=since", "uncopied_since=now"),
+    "a sound copy is not tried": Plant(point_list.read, "if other is not repository", "if False"),
 }

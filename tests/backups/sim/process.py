@@ -60,7 +60,7 @@ class Process:
     def step(self, what: str) -> None:
         self.world.now += 0.003
         for interruption in () if self.is_dead else tuple(self.interruptions):
-            if interruption(what):
+            if interruption(what) and interruption in self.interruptions:  # It may have cleared them.
                 self.interruptions.remove(interruption)
         if self.is_dead:
             raise Killed

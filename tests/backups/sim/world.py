@@ -22,7 +22,7 @@ from rmqcluster.backups.model import held
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading import brokers, cut, definitions, leader_reports
 from rmqcluster.backups.restoring import batch_source, message_requests, sources
-from rmqcluster.backups.service import copies, maker, peers
+from rmqcluster.backups.service import copies, loop, maker, peers
 from rmqcluster.backups.service.loop import BackupService
 from rmqcluster.backups.service.settings import BackupServiceSettings
 from rmqcluster.backups.storing.points import checking, draft, manifests, object_reader, objects, packs, point
@@ -154,7 +154,8 @@ class World:
             for module in (maker, backup_site):
                 patch.setattr(module, "open_storage", lambda to, *_: current().connection(self.places[str(to)]))
             patch.setattr(copies, "DirectoryStorage", lambda path, _: current().connection(self.places[str(path)]))
-            patch.setattr(copies, "log", SimpleNamespace(info=lambda *_: None, exception=_report_fault))
+            for module in (copies, loop):
+                patch.setattr(module, "log", SimpleNamespace(info=lambda *_: None, exception=_report_fault))
             patch.setattr(peers, "_resolved", lambda name: {name})
             patch.setattr(
                 peers, "PipedStorage", SimpleNamespace(connected=lambda *at: self.network.link(current(), *at))
@@ -332,7 +333,7 @@ def utc(seconds: float) -> str:
 
 
 def _report_fault(_text: str) -> None:
-    raise Violation("RP12", f"copying has a fault: {sys.exception()!r}")
+    raise Violation("RP1", f"the service has a fault: {sys.exception()!r}")
 
 
 def _decoded(decode: Callable, known: dict, content: bytes, name: str, place: object) -> object:

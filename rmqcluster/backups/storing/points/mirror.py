@@ -41,6 +41,8 @@ class VolumeMirror:
         note_cramped: Callable[[], None] = lambda: None,
     ) -> None:
         self.repository = Repository(storage, key)
+        self.has_aside = False  # as of the last `fit_aside`
+        self.has_more = False  # than its source, as of the last `follow`
         self._storage = storage
         self._bound = bound
         self._needed_stamps = needed_stamps
@@ -76,6 +78,7 @@ class VolumeMirror:
                     self._storage.put(point_name(number), source.manifest_bytes(offered[number]))
                 arrived.append(offered[number].summary)
         self.fit_aside(sum(sizes.values()))
+        self.has_more = copying.has_more(self.repository.listing().points, theirs.points)
         return max(arrived, key=lambda point: point.number, default=None)
 
     def tidy(self) -> None:
@@ -91,7 +94,9 @@ class VolumeMirror:
 
         Return the bytes that remain only for their sake.
         """
-        if not (folders := aside.folders(self._storage)):
+        folders = aside.folders(self._storage)
+        self.has_aside = bool(folders)
+        if not folders:
             return 0
         listing, sizes = self._upkeep.look()
         now = listing.points[-1].running_seconds if listing.points else 0
