@@ -1,12 +1,14 @@
 """Judges local points on several hosts, from the ledger and the bytes in each volume.
 
 RP8  When the status calls a point copied, so is the last one before each loss, or the status says otherwise.
+RP9  No host removes its copy of a point that a restore has marked.
 RP12 When the status calls a point copied, both hosts have all its bytes. It warns of points that stay on one host.
      Once faults have ended, points are copied again. A restore uses a sound copy if there is one.
 """
 
 from functools import lru_cache
 
+from rmqcluster.backups.model.contents import NEEDED_PARAMETER
 from rmqcluster.backups.storing.points.objects import point_name
 from rmqcluster.cluster.core.risks import RiskKind
 from rmqcluster.cluster.status.backups import LATE_SECONDS
@@ -14,12 +16,12 @@ from rmqcluster.errors import CommandFailed
 from tests.backups.sim import judge
 from tests.backups.sim.ledger import Cut, require
 from tests.backups.sim.place import Place
-from tests.backups.sim.process import Process, parsed_record
+from tests.backups.sim.process import parsed_record
 from tests.backups.sim.world import Outcome, World
 
 
 @lru_cache(maxsize=256)
-def _objects(point: Cut) -> dict[str, bytes] | None:
+def objects_of(point: Cut) -> dict[str, bytes] | None:
     """Return what a point consists of, or None if some of that was already damaged when it was made."""
     try:
         opened = judge.opened(point.beside, point.number)
@@ -32,7 +34,7 @@ def _objects(point: Cut) -> dict[str, bytes] | None:
 
 
 def is_whole(point: Cut, place: Place, folder: str = "") -> bool:
-    objects = _objects(point)
+    objects = objects_of(point)
     return objects is not None and all(place.share.get(folder + name) == data for name, data in objects.items())
 
 
@@ -42,7 +44,7 @@ def has_whole(point: Cut, place: Place) -> bool:
 
 def _is_harmed(point: Cut, place: Place, since: int) -> bool:
     """Tell whether the point has lost bytes there of which the service cannot know yet."""
-    objects = _objects(point)
+    objects = objects_of(point)
     return objects is None or place.wiped > since or any(place.harmed.get(name, 0) > since for name in objects)
 
 
@@ -53,14 +55,27 @@ class HostJudge:
         self._world = world
         self._turn = "", 0.0  # the working instance, and since when it works
         self._judged: tuple | None = None
+        self._needed: dict[tuple[Cut, Place], int] = {}  # the whole copies of marked points, and when that was seen
 
-    def watch(self, _: Process) -> None:
+    def watch(self, is_quiet: bool) -> None:
+        if is_quiet:  # In the middle of a call, a manifest may be gone that is about to be put back.
+            self._check_needed()
         record = parsed_record(self._world.shop.points_record)
         if record and record.instance != self._turn[0]:
             self._turn = record.instance, self._world.now
         if record and self._judged != (record.last, record.copy):
             self._judged = record.last, record.copy
             self.check_claim()
+
+    def _check_needed(self) -> None:
+        world, earlier = self._world, self._needed
+        stamps = world.shop.parameters.get(NEEDED_PARAMETER, {}).values()
+        marked = [point for point in world.ledger.points if point.stamp in stamps] if stamps else []
+        copies = [(point, place) for point in marked for place in point.places]
+        self._needed = {copy: world.ledger.next() for copy in copies if has_whole(*copy)}
+        for point, place in (copy for copy in copies if copy in earlier and copy not in self._needed):
+            is_harmed = _is_harmed(point, place, earlier[point, place])
+            require(is_harmed, "RP9", f"{place.name} has removed point {point.number}, which a restore needs")
 
     def check_claim(self) -> None:
         world = self._world

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from tests.backups.sim import judge
-from tests.backups.sim.host_judge import HostJudge
+from tests.backups.sim.host_judge import HostJudge, objects_of
 from tests.backups.sim.place import Place
 from tests.backups.sim.process import Process
 from tests.backups.sim.schedule import LIMIT_BYTES, Schedule
@@ -27,7 +27,7 @@ class HostSchedule(Schedule):
 
     def _actions(self) -> list[Callable[[], None]]:
         faults = [self.destroy_a_host, self.wipe_a_host, self.miss_a_host, self.block_a_port, self.fork]
-        faults += [self.kill_a_copy, self.interrupt_a_copy]
+        faults += [self.kill_a_copy, self.interrupt_a_copy, self.spoil_a_copy]
         return super()._actions() + self.rng.sample(faults, self.rng.randrange(1, 5))
 
     def _check(self) -> None:
@@ -125,11 +125,27 @@ class HostSchedule(Schedule):
         self._meanwhile()
         self._network.blocked.clear()
         self.rng.choice((self.kill_a_copy, self.interrupt_a_copy, self.traffic))()
+        if self.rng.random() < 0.4:  # The host that has set points aside works again.
+            self.world.run(EVERY_SECONDS)
+            self._hand_over()
+            self._meanwhile()
 
     def _hand_over(self) -> None:
         self.world.stop(self._instance().host)
         self.world.run(2 * EVERY_SECONDS)
         self._start_missing()
+
+    def spoil_a_copy(self) -> None:
+        """Harm one host's copy of the last point before a loss, and undo that loss."""
+        world, place = self.world, self._place()
+        self.lose()
+        world.run(EVERY_SECONDS)
+        saved = world.ledger.losses and judge.saved_before(world, world.ledger.losses[-1])
+        if names := [name for name in (saved and objects_of(saved)) or () if place.share.get(name)]:
+            name, harm = self.rng.choice(names), self.rng.choice(("change", "change", "cut", "delete"))
+            self._trace(f"        {harm} {name} in {place.name}")
+            place.harm(name, harm, world.ledger.next())
+            self.undo()
 
     def kill_a_copy(self) -> None:
         standby = self._standby()

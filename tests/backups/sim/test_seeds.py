@@ -7,12 +7,18 @@ from tests.backups.sim.plants import PLANTS
 from tests.backups.sim.seeds import run_seed
 
 SEARCHED_SEEDS = 600
-ONCE_FAILED = (11821, 11827, 13744, 14649, 15145, 15337)
+ONCE_FAILED_WITHOUT_COPIES = (11821, 11827, 13744, 14649, 14871, 15145, 15337)
 
 
-@pytest.mark.parametrize("seed", [*range(5), *ONCE_FAILED])
+@pytest.mark.parametrize("seed", range(5))
 def test_a_seed_keeps_the_promises(seed):
     run_seed(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", ONCE_FAILED_WITHOUT_COPIES)
+def test_a_seed_that_once_failed_keeps_the_promises(seed):
+    run_seed(seed, may_copy=False)
 
 
 def test_a_seed_can_be_replayed():

@@ -86,7 +86,7 @@ class World:
         self.skews: dict[str, float] = {}  # by host
         self.places = {name: Place(name, limit_bytes) for name in ("ab" if limit_bytes else (SHARE,))}
         self.network = Network(self)
-        self.after_step: Callable[[Process], None] = lambda _: None
+        self.after_step: Callable[[bool], None] = lambda _: None  # It is told whether no process is in a call.
         self.shop = self.new_cluster("shop")
         self.writers = ["shop"]  # the last cluster that has written a point, and those that were told to take over
         self.instances: list[Process] = []
@@ -172,7 +172,7 @@ class World:
         turn = InstanceTurn(host, f"i{self._started}", EVERY_SECONDS, lambda: self.now, process.clock)
         way = Access(process)
         copying = None
-        if settings.is_local:
+        if self.network.hosts:
             others = self.network.peers(process)
             with self._as(process):
                 copying = copies.VolumeCopies(settings, others, way.needed_stamps, lambda: self.now)
@@ -193,7 +193,7 @@ class World:
                 pause = due.service.step()
                 due.due = self.now + max(pause, 0.001)
             self._inspect(due.cluster)
-            self.after_step(due)
+            self.after_step(not self._running)
         self.now = max(self.now, end)
 
     def note_write(self, process: Process, place: Place, name: str) -> None:

@@ -1,0 +1,86 @@
+"""Single stories of hosts that copy each other's local points."""
+
+import pytest
+
+from rmqcluster.backups.storing.points import checking
+from rmqcluster.backups.storing.points.objects import PACKS
+from rmqcluster.cluster.core.risks import RiskKind
+from tests.backups.sim.host_judge import is_whole
+from tests.backups.sim.judge import ROOMY_BYTES
+from tests.backups.sim.schedule import LIMIT_BYTES
+from tests.backups.sim.world import EVERY_SECONDS, World
+
+MINUTE = EVERY_SECONDS
+
+
+@pytest.fixture
+def world():
+    with World(limit_bytes=LIMIT_BYTES).patched() as made:
+        yield made
+
+
+def begin(world, count, **limits_bytes):
+    """Has the host a make a point of so many orders, which b copies. Returns them."""
+    world.join(**{"a": ROOMY_BYTES, "b": ROOMY_BYTES} | limits_bytes)
+    world.shop.publish("orders", count)
+    world.start("a")
+    world.start("b")
+    world.run(25)
+    return [("orders", entry.record) for entry in world.shop.queues["orders"].ready]
+
+
+def change_a_byte(world, host):
+    place = world.places[host]
+    largest = max((name for name in place.share if name.startswith(PACKS)), key=lambda name: len(place.share[name]))
+    place.harm(largest, "change", world.ledger.next())
+
+
+def test_the_status_warns_of_a_standby_that_has_no_room_for_the_point_before_a_purge(world):
+    begin(world, 80, b=LIMIT_BYTES // 2)
+    assert RiskKind.POINT_ROOM not in world.status()[1]
+
+    world.shop.purge("orders")
+    world.shop.publish("orders", 80)
+    world.run(2 * MINUTE)
+
+    assert "the local volume of host b is full" in world.status()[1][RiskKind.POINT_ROOM].text
+
+
+@pytest.mark.parametrize("host", "ab")
+def test_a_restore_takes_a_changed_pack_from_the_other_host(world, host):
+    orders = begin(world, 30)
+    world.shop.purge("orders")
+    change_a_byte(world, host)
+
+    outcome = world.restore(queues=("orders",))
+
+    assert (outcome.code, outcome.written) == (0, orders)
+
+
+def test_a_standby_copies_a_pack_again_whose_bytes_have_changed(world, monkeypatch):
+    monkeypatch.setattr(checking, "RECHECK_POINTS", 1)
+    begin(world, 30)
+    change_a_byte(world, "b")
+
+    world.run(MINUTE)
+
+    assert is_whole(world.ledger.points[-1], world.places["b"])
+
+
+def test_points_that_were_set_aside_are_named_and_give_way_before_the_bound_is_passed(world):
+    begin(world, 150, b=LIMIT_BYTES)
+    world.shop.consume("orders", 150)
+    world.network.blocked.add("b")
+    world.wipe("a")
+    world.start("a")
+    world.run(2 * MINUTE)
+    assert "host b has earlier ones that are not copied" in world.status()[0].text
+
+    world.stop("a")
+    world.run(MINUTE)
+    world.shop.publish("orders", 150)
+    world.run(MINUTE)
+
+    assert len(world.ledger.points[-1].entries["orders"]) == 150
+    assert world.places["b"].size() <= LIMIT_BYTES
+    assert RiskKind.POINT_ROOM in world.status()[1]
