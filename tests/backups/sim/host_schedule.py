@@ -28,7 +28,7 @@ class HostSchedule(Schedule):
     def _actions(self) -> list[Callable[[], None]]:
         faults = [self.destroy_a_host, self.wipe_a_host, self.miss_a_host, self.block_a_port, self.fork]
         faults += [self.kill_a_copy, self.interrupt_a_copy, self.spoil_a_copy]
-        return super()._actions() + self.rng.sample(faults, self.rng.randrange(1, 5))
+        return super()._actions() + self.rng.sample(faults, self.rng.randrange(2, 6))
 
     def _check(self) -> None:
         super()._check()

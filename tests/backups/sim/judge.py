@@ -177,8 +177,7 @@ def check_choice(
         require("COULD NOT BE READ" in outcome.said or outcome.code != 0, "RP6", f"no gap is named: {outcome.said}")
         return
     # While a queue does not change, the points of two hosts are as good as each other.
-    # Nothing tells of a point that has gone with its only host.
-    lasts = [world.ledger.last_before(loss, of_survivors=flag) for loss in losses for flag in (False, True)]
+    lasts = [world.ledger.last_before(loss, among) for among in (None, _traceable(world)) for loss in losses]
     undone = [last for last in lasts if last and last.entries.get(queue) == entries]
     # The brokers do not report the deletion of a queue that was emptied first.
     if is_exact and all(loss.is_known for loss in losses) and named[1] != "had disappeared":
@@ -187,6 +186,15 @@ def check_choice(
     consumed = sum(entry not in removed for entry in entries)
     announced = int(match[1].replace(",", "")) if (match := _DOUBTFUL.search(outcome.said)) else 0
     require(consumed <= announced, "RP10", f"{consumed} consumed messages come back: {outcome.said}")
+
+
+def _traceable(world: World) -> set[Cut]:
+    """Return the points that exist, and those from which they went on. Nothing can tell of any other."""
+    found: set[Cut] = set()
+    for point in reversed(world.ledger.late + world.ledger.points):
+        if point in found or exists(point):
+            found |= {point, point.parent or point}
+    return found
 
 
 def _is_undone(cluster: Cluster, point: Cut, queue: str) -> bool:

@@ -1,5 +1,6 @@
 """What really happened, in its true order. It uses none of the product's decisions, and no host's clock."""
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from itertools import count
 from typing import NamedTuple
@@ -43,7 +44,7 @@ class Cut:
     seconds: float = 0
     beside: dict[str, bytes] = field(default_factory=dict)  # all that its place had then
     places: list = field(default_factory=list)  # all that have ever had it
-    is_lost: bool = False  # A host that had it was wiped, and no other had it then.
+    parent: "Cut | None" = None  # the newest point of its place before it
 
 
 @dataclass(eq=False)
@@ -67,8 +68,8 @@ class Ledger:
     def next(self) -> int:
         return next(self._orders)
 
-    def last_before(self, loss: Loss, *, of_survivors: bool = False) -> Cut | None:
+    def last_before(self, loss: Loss, among: Collection[Cut] | None = None) -> Cut | None:
         """Return the cluster's last point that has looked at the queue before this loss."""
-        own = [point for point in self.points if point.cluster == loss.cluster and not (of_survivors and point.is_lost)]
+        own = [point for point in self.points if point.cluster == loss.cluster and (among is None or point in among)]
         earlier = [point for point in own if point.listed.get(loss.queue, point.ended) < loss.order]
         return max(earlier, key=lambda point: point.began, default=None)

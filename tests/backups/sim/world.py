@@ -116,8 +116,6 @@ class World:
         place = self.places[host]
         place.share.clear()
         place.wiped = self.ledger.next()
-        for made in place.ever_held:
-            made.is_lost |= not any(other.folders(made) for other in made.places)
 
     @contextmanager
     def patched(self) -> Iterator["World"]:
@@ -209,6 +207,7 @@ class World:
         elif attempt and not attempt.arrived and b'"abandoned":' not in objects.unsealed(KEY, data)[:90]:
             attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
             attempt.arrived, attempt.beside = self.ledger.next(), dict(place.share)
+            attempt.parent = place.newest()
             self.ledger.by_manifest[data] = attempt
             place.note(attempt, name)
             if any(other > name for other in place.share if other.startswith(objects.POINTS)):
