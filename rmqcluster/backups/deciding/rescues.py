@@ -166,14 +166,14 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
     witness = _latest(loss, [backup for backup in backups if backup in lasts])
     stamps = {backup.stamp for backup in backups}
     expired = [each for each in written.values() if each.stamp is not None and each.stamp not in stamps]
-    if witness is None or any(_may_follow(other, witness, loss) for other in expired):
+    later = [other for other in expired if witness and _may_follow(other, witness, loss)]
+    if witness is None or any(other.listed_at is not None for other in later):
         return Rescue(queue, loss.at, None, loss)
-    having_read = (backup for backup in backups[backups.index(witness) :: -1] if backup.count(queue) is not None)
-    reader = next(having_read, None)
+    reader = witness if witness.count(queue) is not None else _last_reader(loss, backups, lasts)
     if reader is None or not reader.count(queue) or _is_same_queue(reader, loss) is False:
-        return Rescue(queue, loss.at, None, loss, witness)
-    if reader is not witness:
-        return Rescue(queue, loss.at, None, loss, witness, second_best=reader)
+        return Rescue(queue, loss.at, None, loss, None if later else witness)
+    if later or reader is not witness:
+        return Rescue(queue, loss.at, None, loss, None if later else witness, second_best=reader)
     return Rescue(queue, loss.at, witness, loss, witness)
 
 
@@ -181,11 +181,20 @@ def _may_follow(expired: WitnessRecord, witness: Candidate, loss: PlacedLoss) ->
     """Tell whether another series' expired witness may have come after this one.
 
     One that could not read the queue has no place in its log. As in `_latest`, its time then decides. That never
-    chooses a point, but only whether this one is offered, with its doubtful messages, or has to be named.
+    chooses a point, but only whether the best one is offered, or is named in a refusal.
     """
     if (listed_at := _listed_at(witness, loss)) is None:
         return True
     return (expired.stamp or 0) > witness.stamp if expired.listed_at is None else expired.listed_at > listed_at
+
+
+def _last_reader(loss: PlacedLoss, backups: Sequence[Candidate], lasts: Sequence[Candidate]) -> Candidate | None:
+    """Return the latest backup that has read the queue, up to each series' last one before the loss."""
+    readers = []
+    for last in lasts:
+        earlier = (each for each in backups[backups.index(last) :: -1] if each.series == last.series)
+        readers.append(next((each for each in earlier if each.count((loss.vhost, loss.queue)) is not None), None))
+    return _latest(loss, [backup for backup in backups if backup in readers])
 
 
 def _latest(loss: PlacedLoss, lasts: Sequence[Candidate]) -> Candidate | None:

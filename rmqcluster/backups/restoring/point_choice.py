@@ -12,7 +12,6 @@ from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.restoring import point_reports, sources
 from rmqcluster.backups.restoring.restore_plan import DEFINITIONS, MESSAGES, TASKS
 from rmqcluster.backups.restoring.sources import RestoreSource
-from rmqcluster.backups.storing.points.objects import PACKS
 from rmqcluster.backups.storing.points.point_list import ListedPoint, PointList
 from rmqcluster.base.commands import Command
 from rmqcluster.base.moments import in_both_zones
@@ -111,7 +110,8 @@ def _opened(
     source = RestoreSource(point.label, backup, lines, fields, offer, asks=True, argument=f"--at {point.time}")
     if not point.is_damaged:
         return source
-    queues, has_tasks = backup.damaged_parts(point.repository.sizes(PACKS))
+    sizes = point.repository.reader.sizes_of([pack.stored for pack in backup.packs])
+    queues, has_tasks = backup.damaged_parts(sizes)
     names = [*(printable(" ".join(queue), 120) for queue in sorted(queues)), *["the task database"] * has_tasks]
     note = [f"note: it is DAMAGED, and lacks data of {listed(tuple(names))}"] if names else []
     return replace(source, lines=(*lines, *note), damaged_queues=queues, has_damaged_tasks=has_tasks)

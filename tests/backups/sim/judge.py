@@ -159,7 +159,9 @@ def check_choice(
             and wanted.arrived < began
             and outcome.code is not None
         ):
-            require(_is_undone(cluster, wanted, queue), "RP10", f"point {wanted.number} was not found: {outcome.said}")
+            is_named = f"in the point of {_moment(wanted.stamp)}, type" in outcome.said
+            is_found = _is_undone(cluster, wanted, queue) or (is_named and _has_unplaced_gap(world, wanted, queue))
+            require(is_found, "RP10", f"point {wanted.number} was not found: {outcome.said}")
         return
     earlier_own = any(
         each.cluster == cluster.name and each.arrived < point.arrived and exists(each) for each in world.ledger.points
@@ -186,6 +188,19 @@ def check_choice(
     consumed = sum(entry not in removed for entry in entries)
     announced = int(match[1].replace(",", "")) if (match := _DOUBTFUL.search(outcome.said)) else 0
     require(consumed <= announced, "RP10", f"{consumed} consumed messages come back: {outcome.said}")
+
+
+def _has_unplaced_gap(world: World, point: Cut, queue: str) -> bool:
+    """Tell whether another host's point could not read the queue, and a wrong clock puts it on the wrong side of this.
+
+    Such a point has no place in the queue's log, so nothing else orders the two.
+    """
+    return any(
+        other.place is not point.place
+        and queue not in other.entries
+        and (other.began < point.began) != (other.stamp < point.stamp)
+        for other in world.ledger.points
+    )
 
 
 def _traceable(world: World) -> set[Cut]:

@@ -44,8 +44,8 @@ class Place:
         """Return the prefix of each repository that has the point's manifest. It is "" unless that was set aside."""
         return sorted(name.rpartition("points/")[0] for name in self.ever_held.get(point, ()) if name in self.share)
 
-    def newest(self) -> Cut | None:
-        held = (point for point in self.ever_held if "" in self.folders(point))
+    def last_before(self, number: int) -> Cut | None:
+        held = (point for point in self.ever_held if point.number < number and "" in self.folders(point))
         return max(held, key=lambda point: point.number, default=None)
 
     def harm(self, name: str, how: str, order: int) -> None:

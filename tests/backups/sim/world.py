@@ -207,7 +207,7 @@ class World:
         elif attempt and not attempt.arrived and b'"abandoned":' not in objects.unsealed(KEY, data)[:90]:
             attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
             attempt.arrived, attempt.beside = self.ledger.next(), dict(place.share)
-            attempt.parent = place.newest()
+            attempt.parent = place.last_before(attempt.number)
             self.ledger.by_manifest[data] = attempt
             place.note(attempt, name)
             if any(other > name for other in place.share if other.startswith(objects.POINTS)):

@@ -57,7 +57,7 @@ class VolumeMirror:
         """
         listing = source.listing()
         theirs = _whole(source, listing)
-        self._set_aside(theirs)
+        self._set_aside(listing.points)  # A point that is damaged there is no fork.
         wanted = self._make_room(theirs)
         if theirs.points and not wanted:
             raise PointTooLarge(
@@ -136,9 +136,9 @@ class VolumeMirror:
         self._storage.put(folder + aside.MARK, b"%d\n" % now)
         return now
 
-    def _set_aside(self, theirs: Holdings) -> None:
+    def _set_aside(self, theirs: copying.Points) -> None:
         listing, sizes = self._upkeep.look()
-        if not (numbers := copying.forked(listing.points, theirs.points)):
+        if not (numbers := copying.forked(listing.points, theirs)):
             return
         if numbers & self._upkeep.needed(listing):
             raise Busy("a restore needs a point that only this host has. Copying goes on when that restore has ended")
@@ -148,7 +148,7 @@ class VolumeMirror:
         needs = self._upkeep.needs(listing, sizes)
         names = [point_name(number) for number in sorted(numbers)]
         packs = {name for number in numbers for name in needs[number] if name in sizes} - listing.sizes.keys()
-        self._storage.put(folder + aside.MARK, b"%d\n" % theirs.points[-1].running_seconds)
+        self._storage.put(folder + aside.MARK, b"%d\n" % theirs[-1].running_seconds)
         self._storage.put(f"{folder}/{objects.LABEL}", objects.label(self.repository.key))
         for name in (*sorted(packs), *names):
             self._storage.duplicate(name, f"{folder}/{name}")
@@ -174,6 +174,9 @@ class VolumeMirror:
         staying = coming.union(listing.sizes, *self._upkeep.needs(listing, sizes).values())
         self._upkeep.delete(sizes.keys() - staying)
         staying_bytes = sum(theirs.sizes[name] if name in coming else sizes.get(name, 0) for name in staying)
+        if staying_bytes > usable_bytes and listing.problems:  # Those hold on to packs that no plan has counted.
+            self._upkeep.delete([point_name(number) for number in listing.problems])
+            return self._make_room(theirs, reserved_bytes)
         aside_bytes = self.fit_aside(staying_bytes)
         if aside_bytes > max(reserved_bytes, usable_bytes - staying_bytes):  # A restore needs those, so others go.
             return self._make_room(theirs, aside_bytes)

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from rmqcluster.backups.storing.points import deltas
 from rmqcluster.backups.storing.points.manifests import Document
-from rmqcluster.backups.storing.points.objects import LABEL, Damaged, Stored, unsealed
+from rmqcluster.backups.storing.points.objects import LABEL, PACKS, Damaged, Stored, unsealed
 from rmqcluster.base.parallel import in_parallel
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.backups.keys import BackupKey
@@ -55,6 +55,14 @@ class ObjectReader:
         if not stored.matches(data):
             raise Damaged(self.storage, stored.name, "is damaged or was replaced: its checksum is wrong")
         return data
+
+    def sizes_of(self, objects: Sequence[Stored]) -> dict[str, int]:
+        """Return the sizes of those objects that have the right one, here or in a spare."""
+        listings = [self.storage.list(PACKS)]
+        for spare in self.spares:
+            with suppress(StorageFailed):
+                listings.append(spare.storage.list(PACKS))
+        return {each.name: each.size for each in objects if any(at.get(each.name) == each.size for at in listings)}
 
     def fetch_intact(self, objects: Iterable[Stored]) -> dict[Stored, bytes]:
         """Fetch several small objects at once, and leave out the damaged ones."""
