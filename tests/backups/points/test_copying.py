@@ -3,7 +3,6 @@
 from dataclasses import replace
 from datetime import timedelta
 from types import SimpleNamespace
-from unittest.mock import ANY
 
 import pytest
 
@@ -89,7 +88,9 @@ def test_a_point_goes_once_it_has_expired_by_the_rules_and_at_the_source(source,
     ],
 )
 def test_a_small_volume_keeps_the_newest_points_that_fit(usable_bytes, needed, going, wanted):
-    assert copying.plan(holdings(1, 2, 3), holdings(1, 2, 3, 4), usable_bytes, needed) == CopyPlan(going, wanted, ANY)
+    planned = copying.plan(holdings(1, 2, 3), holdings(1, 2, 3, 4), usable_bytes, needed)
+
+    assert planned == CopyPlan(going, wanted, is_cramped=True)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """Judges local points on several hosts, from the ledger and the bytes in each volume.
 
 RP8  When the status calls a point copied, so is the last one before each loss, or the status says otherwise.
+     The bound removes such a point only with a warning.
 RP9  No host removes its copy of a point that a restore has marked.
 RP12 When the status calls a point copied, both hosts have all its bytes. It warns of points that stay on one host.
      Once faults have ended, points are copied again. A restore uses a sound copy if there is one.
@@ -54,6 +55,7 @@ class HostJudge:
     def __init__(self, world: World) -> None:
         self._world = world
         self._turn = "", 0.0  # the working instance, and since when it works
+        self._warned = 0  # of a full volume, when that was last seen
         self._judged: tuple | None = None
         self._needed: dict[tuple[Cut, Place], int] = {}  # the whole copies of marked points, and when that was seen
 
@@ -63,8 +65,8 @@ class HostJudge:
         record = parsed_record(self._world.shop.points_record)
         if record and record.instance != self._turn[0]:
             self._turn = record.instance, self._world.now
-        if record and self._judged != (record.last, record.copy):
-            self._judged = record.last, record.copy
+        if record and self._judged != (record.last, record.copy, record.is_cramped):
+            self._judged = record.last, record.copy, record.is_cramped
             self.check_claim()
 
     def _check_needed(self) -> None:
@@ -80,6 +82,8 @@ class HostJudge:
     def check_claim(self) -> None:
         world = self._world
         said, risks = world.status()
+        if RiskKind.POINT_ROOM in risks:
+            self._warned = world.ledger.next()
         if not (said.last_point and said.last_point.also_on):
             return
         source, copy = world.places[said.last_point.place], world.places[said.last_point.also_on]
@@ -129,6 +133,15 @@ class HostJudge:
             said, risks = world.status()
             is_told = RiskKind.POINT_COPIES not in risks and "only on host" not in said.text
             require(is_told, "RP12", f"the status knows of no copy: {said.text}, {risks}")
+
+    def check_removals(self) -> None:
+        """Require that there has been a warning if the bound has cost the last point before a loss."""
+        world = self._world
+        for loss in world.ledger.losses if judge.can_know_order(world, world.shop) else ():
+            saved = loss.is_known and judge.saved_before(world, loss)
+            if saved and not judge.exists(saved) and all(place.wiped < saved.arrived for place in saved.places):
+                is_told = self._warned > saved.arrived or judge.is_saved_again(world.ledger.points, saved, loss.queue)
+                require(is_told, "RP8", f"point {saved.number} of {saved.place.name} was removed in silence")
 
     def check_restore(self, outcome: Outcome) -> None:
         point = judge.source_of(self._world, outcome)

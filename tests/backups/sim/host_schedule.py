@@ -42,6 +42,7 @@ class HostSchedule(Schedule):
         began = self.world.now
         super()._heal()
         self._judge.check_copied(began)
+        self._judge.check_removals()
         if self.rng.random() < 0.5:  # The last restores then have to do without it.
             self._destroy(self.rng.choice(self._hosts))
 

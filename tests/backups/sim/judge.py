@@ -126,7 +126,7 @@ def _check_contents(world: World, point) -> None:
             require(is_same, "RP2", f"{point} has other messages of {saved.name} than there were")
 
 
-def _is_exact(world: World, cluster: Cluster) -> bool:
+def can_know_order(world: World, cluster: Cluster) -> bool:
     """Whether the product can know the true order of all losses and points."""
     return cluster.places_losses and not any(place.is_tampered for place in world.places.values())
 
@@ -147,7 +147,7 @@ def check_choice(
     is_calm = cluster.is_reachable and all(
         each.is_mounted and not each.is_away for each in world.places.values() if not each.is_destroyed
     )
-    is_exact = _is_exact(world, cluster) and is_calm
+    is_exact = can_know_order(world, cluster) and is_calm
     if point is None:
         wanted = saved_before(world, known[-1]) if known and known[-1] is losses[-1] else None
         is_replaced = any(each.cluster != cluster.name for each in world.ledger.points)
@@ -261,9 +261,9 @@ def check_kept(world: World) -> None:
     for place in world.places.values():
         own = [point for point in world.ledger.points if point.place is place]
         wanted = [point for point in world.ledger.points[-KEPT_POINTS:] if point in own]
-        if _is_exact(world, world.shop) and len({point.cluster for point in own}) == 1:
+        if can_know_order(world, world.shop) and len({point.cluster for point in own}) == 1:
             saved = [(saved_before(world, loss), loss.queue) for loss in world.ledger.losses if loss.is_known]
-            wanted += [point for point, queue in saved if point in own and not _is_repeated(own, point, queue)]
+            wanted += [point for point, queue in saved if point in own and not is_saved_again(own, point, queue)]
         for point in wanted:
             if not exists(point) and not any(each.is_tampered for each in point.places):
                 keepers = [each.name for each in point.places if not is_tight(each) and each.wiped < point.arrived]
@@ -275,7 +275,7 @@ def is_tight(place: Place) -> bool:
     return place.limit_bytes is not None and (place.limit_bytes < ROOMY_BYTES or place.was_full)
 
 
-def _is_repeated(points: list[Cut], point: Cut, queue: str) -> bool:
+def is_saved_again(points: list[Cut], point: Cut, queue: str) -> bool:
     """Tell whether a point is gone, but one that could not read the queue afterwards still has the same messages."""
     if exists(point):
         return False
