@@ -71,6 +71,10 @@ class _Reading:
         """Tell whether the point after the one of this time is overdue."""
         return self.read_at - (record.since if at is None else at) > record.every_seconds + LATE_SECONDS
 
+    def is_uncopied(self, record: PointsRecord) -> bool:
+        """Tell whether the copy of a local point is overdue."""
+        return record.uncopied_since is not None and self.read_at - record.uncopied_since > LATE_SECONDS
+
 
 def _reading(picture: Picture) -> _Reading | None:
     store, holder = picture.sources.store, picture.coordinator
@@ -162,7 +166,7 @@ def _hosts(reading: _Reading, record: PointsRecord, point: PointStatus) -> str:
     """Say on which hosts the newest local points are."""
     if point.also_on:
         return f"on hosts {point.place} and {point.also_on}"
-    if record.copy:
+    if record.copy and not reading.is_uncopied(record):  # A host that has stopped copying may be gone.
         earlier = duration(reading.age(record.copy.at) or 0)
         return f"on host {point.place} ({record.copy.host} has that of {earlier} ago)"
     return f"only on host {point.place}"
@@ -259,7 +263,7 @@ def _lost(record: PointsRecord) -> Risk | None:
 def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk | None:
     """Judge local points that no second host has copied. With all members on one host, none is expected to."""
     since = record.uncopied_since
-    if since is None or reading.read_at - since <= LATE_SECONDS:
+    if since is None or not reading.is_uncopied(record):
         return None
     announced = picture.sources.store.announcements.values() if picture.sources.store else ()
     hosts = [said.host for said in announced if said.host]

@@ -46,6 +46,16 @@ def test_the_status_warns_of_a_standby_that_has_no_room_for_the_point_before_a_p
     assert "the local volume of host b is full" in world.status()[1][RiskKind.POINT_ROOM].text
 
 
+def test_the_status_stops_counting_on_a_host_that_no_longer_copies(world):
+    begin(world, 5)
+    world.wipe("b")
+
+    world.run(5 * MINUTE)
+
+    said, risks = world.status()
+    assert ("only on host a" in said.text, RiskKind.POINT_COPIES in risks) == (True, True)
+
+
 @pytest.mark.parametrize("host", "ab")
 def test_a_restore_takes_a_changed_pack_from_the_other_host(world, host):
     orders = begin(world, 30)

@@ -181,6 +181,7 @@ class World:
 
     def run(self, seconds: float) -> None:
         end = self.now + seconds
+        self._inspect(self.shop)  # The lease holder goes on looking while an instance is frozen.
         while True:
             self.instances = [each for each in self.instances if not each.is_dead]
             due = min((each for each in self.instances if not each.is_busy), key=lambda each: each.due, default=None)
