@@ -46,9 +46,12 @@ def test_the_status_warns_of_a_standby_that_has_no_room_for_the_point_before_a_p
     assert "the local volume of host b is full" in world.status()[1][RiskKind.POINT_ROOM].text
 
 
-def test_the_status_stops_counting_on_a_host_that_no_longer_copies(world):
+@pytest.mark.parametrize("skew_seconds", [0, 3600])
+def test_the_status_stops_counting_on_a_host_that_no_longer_copies(world, skew_seconds):
+    world.skews["a"] = skew_seconds
     begin(world, 5)
     world.wipe("b")
+    world.skews["a"] = 0
 
     world.run(5 * MINUTE)
 
