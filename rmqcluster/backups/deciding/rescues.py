@@ -166,26 +166,19 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
     witness = _latest(loss, [backup for backup in backups if backup in lasts])
     stamps = {backup.stamp for backup in backups}
     expired = [each for each in written.values() if each.stamp is not None and each.stamp not in stamps]
-    later = [other for other in expired if witness and _may_follow(other, witness, loss)]
-    if witness is None or any(other.listed_at is not None for other in later):
+    listed_at = _listed_at(witness, loss) if witness else None
+    if witness is None or any(listed_at is None or (other.listed_at or 0) > listed_at for other in expired):
         return Rescue(queue, loss.at, None, loss)
+    # One that could not read the queue has no place in its log. As in `_latest`, its time then decides, but only
+    # whether the best backup is offered, or is named in a refusal.
+    if any(other.listed_at is None and (other.stamp or 0) > witness.stamp for other in expired):
+        return Rescue(queue, loss.at, None, loss, second_best=witness if witness.count(queue) else None)
     reader = witness if witness.count(queue) is not None else _last_reader(loss, backups, lasts)
     if reader is None or not reader.count(queue) or _is_same_queue(reader, loss) is False:
-        return Rescue(queue, loss.at, None, loss, None if later else witness)
-    if later or reader is not witness:
-        return Rescue(queue, loss.at, None, loss, None if later else witness, second_best=reader)
+        return Rescue(queue, loss.at, None, loss, witness)
+    if reader is not witness:
+        return Rescue(queue, loss.at, None, loss, witness, second_best=reader)
     return Rescue(queue, loss.at, witness, loss, witness)
-
-
-def _may_follow(expired: WitnessRecord, witness: Candidate, loss: PlacedLoss) -> bool:
-    """Tell whether another series' expired witness may have come after this one.
-
-    One that could not read the queue has no place in its log. As in `_latest`, its time then decides. That never
-    chooses a point, but only whether the best one is offered, or is named in a refusal.
-    """
-    if (listed_at := _listed_at(witness, loss)) is None:
-        return True
-    return (expired.stamp or 0) > witness.stamp if expired.listed_at is None else expired.listed_at > listed_at
 
 
 def _last_reader(loss: PlacedLoss, backups: Sequence[Candidate], lasts: Sequence[Candidate]) -> Candidate | None:

@@ -83,6 +83,7 @@ class HostJudge:
         world = self._world
         said, risks = world.status()
         if RiskKind.POINT_ROOM in risks:
+            require(any(map(judge.is_tight, world.places.values())), "RP8", "it warns of room, though all have enough")
             self._warned = world.ledger.next()
         if not (said.last_point and said.last_point.also_on):
             return

@@ -7,6 +7,7 @@ from tests.backups.sim.plants import PLANTS
 from tests.backups.sim.seeds import run_seed
 
 SEARCHED_SEEDS = 600
+ONCE_FAILED = (189, 205, 237, 2411)
 ONCE_FAILED_WITHOUT_COPIES = (11821, 11827, 13744, 14649, 14871, 15145, 15337)
 
 
@@ -16,9 +17,9 @@ def test_a_seed_keeps_the_promises(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", ONCE_FAILED_WITHOUT_COPIES)
+@pytest.mark.parametrize("seed", [*ONCE_FAILED, *ONCE_FAILED_WITHOUT_COPIES])
 def test_a_seed_that_once_failed_keeps_the_promises(seed):
-    run_seed(seed, may_copy=False)
+    run_seed(seed, may_copy=seed in ONCE_FAILED)
 
 
 def test_a_seed_can_be_replayed():
