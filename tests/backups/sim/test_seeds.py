@@ -7,7 +7,7 @@ from tests.backups.sim.plants import PLANTS
 from tests.backups.sim.seeds import run_seed
 
 SEARCHED_SEEDS = 600
-ONCE_FAILED = (189, 205, 237, 2411)
+ONCE_FAILED = (189, 205, 237, 2411, 21227)
 ONCE_FAILED_WITHOUT_COPIES = (11821, 11827, 13744, 14649, 14871, 15145, 15337)
 
 

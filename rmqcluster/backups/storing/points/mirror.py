@@ -165,7 +165,8 @@ class VolumeMirror:
         if planned.is_cramped:
             self._note_cramped()
         coming = {name for number in planned.wanted for name in theirs.needs[number]}
-        self._upkeep.remove_manifests(planned.going, listing)
+        if self._upkeep.remove_manifests(planned.going, listing) != planned.going:
+            return self._make_room(theirs, reserved_bytes)  # A restore has just begun to need one, so others go.
         # The source has long passed these numbers, and nothing can be read from their manifests.
         passed = min((point.number for point in (*theirs.points[:1], *listing.points[:1])), default=0)
         unreadable = (number for number, found in listing.findings.items() if not isinstance(found, PointManifest))
