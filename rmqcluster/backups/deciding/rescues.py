@@ -165,17 +165,29 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
             lasts.append(last)
     witness = _latest(loss, [backup for backup in backups if backup in lasts])
     stamps = {backup.stamp for backup in backups}
-    expired = [each.listed_at for each in written.values() if each.stamp is not None and each.stamp not in stamps]
+    expired = [each for each in written.values() if each.stamp is not None and each.stamp not in stamps]
     listed_at = _listed_at(witness, loss) if witness else None
-    if witness is None or any(other is None or listed_at is None or other > listed_at for other in expired):
+    if witness is None or any(listed_at is None or (other.listed_at or 0) > listed_at for other in expired):
         return Rescue(queue, loss.at, None, loss)
-    having_read = (backup for backup in backups[backups.index(witness) :: -1] if backup.count(queue) is not None)
-    reader = next(having_read, None)
+    # One that could not read the queue has no place in its log. As in `_latest`, its time then decides, but only
+    # whether the best backup is offered, or is named in a refusal.
+    if any(other.listed_at is None and (other.stamp or 0) > witness.stamp for other in expired):
+        return Rescue(queue, loss.at, None, loss, second_best=witness if witness.count(queue) else None)
+    reader = witness if witness.count(queue) is not None else _last_reader(loss, backups, lasts)
     if reader is None or not reader.count(queue) or _is_same_queue(reader, loss) is False:
         return Rescue(queue, loss.at, None, loss, witness)
     if reader is not witness:
         return Rescue(queue, loss.at, None, loss, witness, second_best=reader)
     return Rescue(queue, loss.at, witness, loss, witness)
+
+
+def _last_reader(loss: PlacedLoss, backups: Sequence[Candidate], lasts: Sequence[Candidate]) -> Candidate | None:
+    """Return the latest backup that has read the queue, up to each series' last one before the loss."""
+    readers = []
+    for last in lasts:
+        earlier = (each for each in backups[backups.index(last) :: -1] if each.series == last.series)
+        readers.append(next((each for each in earlier if each.count((loss.vhost, loss.queue)) is not None), None))
+    return _latest(loss, [backup for backup in backups if backup in readers])
 
 
 def _latest(loss: PlacedLoss, lasts: Sequence[Candidate]) -> Candidate | None:

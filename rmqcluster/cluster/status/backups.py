@@ -71,6 +71,10 @@ class _Reading:
         """Tell whether the point after the one of this time is overdue."""
         return self.read_at - (record.since if at is None else at) > record.every_seconds + LATE_SECONDS
 
+    def is_uncopied(self, record: PointsRecord) -> bool:
+        """Tell whether the copy of a local point is overdue."""
+        return record.uncopied_since is not None and self.read_at - record.uncopied_since > LATE_SECONDS
+
 
 def _reading(picture: Picture) -> _Reading | None:
     store, holder = picture.sources.store, picture.coordinator
@@ -144,7 +148,9 @@ def _summary(reading: _Reading, point: PointStatus | None) -> str:
         reach_seconds = reading.age(facts.points.oldest_at)
         reach = "" if reach_seconds is None else f"; points reach back {duration(reach_seconds)}"
         lacking = f"; it lacks {', and '.join(gap.text for gap in point.gaps)}" if point.gaps else ""
-        return f"last restore point {duration(point.age_seconds)} ago, {place}{lacking}{reach}"
+        sole_host = facts.points.copy and facts.points.copy.sole_host
+        sole = f"; host {sole_host} has earlier ones that are not copied" if sole_host else ""
+        return f"last restore point {duration(point.age_seconds)} ago, {place}{lacking}{reach}{sole}"
     if facts.points is not None:
         cause = f": {_cause(reading, facts.points)[0]}" if facts.points.obstacle else ""
         return f"no restore point yet{cause}"
@@ -160,7 +166,7 @@ def _hosts(reading: _Reading, record: PointsRecord, point: PointStatus) -> str:
     """Say on which hosts the newest local points are."""
     if point.also_on:
         return f"on hosts {point.place} and {point.also_on}"
-    if record.copy:
+    if record.copy and not reading.is_uncopied(record):  # A host that has stopped copying may be gone.
         earlier = duration(reading.age(record.copy.at) or 0)
         return f"on host {point.place} ({record.copy.host} has that of {earlier} ago)"
     return f"only on host {point.place}"
@@ -257,7 +263,7 @@ def _lost(record: PointsRecord) -> Risk | None:
 def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk | None:
     """Judge local points that no second host has copied. With all members on one host, none is expected to."""
     since = record.uncopied_since
-    if since is None or reading.read_at - since <= LATE_SECONDS:
+    if since is None or not reading.is_uncopied(record):
         return None
     announced = picture.sources.store.announcements.values() if picture.sources.store else ()
     hosts = [said.host for said in announced if said.host]
@@ -274,9 +280,13 @@ def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk
 
 
 def _cramped(record: PointsRecord) -> Risk | None:
-    if not record.is_cramped:
+    if record.is_cramped:
+        volume = "the local volume"
+    elif record.copy and record.copy.cramped_host:
+        volume = f"the local volume of host {record.copy.cramped_host}"
+    else:
         return None
-    return Risk("restore points are removed before their time, because the local volume is full", _MORE_ROOM, WEEK_DAYS)
+    return Risk(f"restore points are removed before their time, because {volume} is full", _MORE_ROOM, WEEK_DAYS)
 
 
 def _unexpired(record: PointsRecord) -> Risk | None:

@@ -88,7 +88,9 @@ def test_a_point_goes_once_it_has_expired_by_the_rules_and_at_the_source(source,
     ],
 )
 def test_a_small_volume_keeps_the_newest_points_that_fit(usable_bytes, needed, going, wanted):
-    assert copying.plan(holdings(1, 2, 3), holdings(1, 2, 3, 4), usable_bytes, needed) == CopyPlan(going, wanted)
+    planned = copying.plan(holdings(1, 2, 3), holdings(1, 2, 3, 4), usable_bytes, needed)
+
+    assert planned == CopyPlan(going, wanted, is_cramped=True)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +108,7 @@ def test_a_small_volume_keeps_the_newest_points_that_fit(usable_bytes, needed, g
 def test_points_that_were_set_aside_go_on_ageing(elapsed_seconds, room_bytes, needed, going):
     aside = holdings(1, 2, 3, point(4, pins=(Pin(2, "purge"),)))
 
-    assert copying.leaving_aside(aside, elapsed_seconds, room_bytes, needed) == going
+    assert copying.leaving_aside(aside, elapsed_seconds, room_bytes, needed) == CopyPlan(going, (), room_bytes == 20)
 
 
 @pytest.mark.parametrize(

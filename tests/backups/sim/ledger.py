@@ -1,5 +1,6 @@
 """What really happened, in its true order. It uses none of the product's decisions, and no host's clock."""
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from itertools import count
 from typing import NamedTuple
@@ -41,6 +42,9 @@ class Cut:
     number: int = 0
     arrived: int = 0
     seconds: float = 0
+    beside: dict[str, bytes] = field(default_factory=dict)  # all that its place had then
+    places: list = field(default_factory=list)  # all that have ever had it
+    parent: "Cut | None" = None  # the newest point of its place before it
 
 
 @dataclass(eq=False)
@@ -58,13 +62,14 @@ class Ledger:
         self._orders = count(1)
         self.points: list[Cut] = []
         self.late: list[Cut] = []  # those that have arrived in the place of a point that had expired
+        self.by_manifest: dict[bytes, Cut] = {}
         self.losses: list[Loss] = []
 
     def next(self) -> int:
         return next(self._orders)
 
-    def last_before(self, loss: Loss) -> Cut | None:
+    def last_before(self, loss: Loss, among: Collection[Cut] | None = None) -> Cut | None:
         """Return the cluster's last point that has looked at the queue before this loss."""
-        own = [point for point in self.points if point.cluster == loss.cluster]
+        own = [point for point in self.points if point.cluster == loss.cluster and (among is None or point in among)]
         earlier = [point for point in own if point.listed.get(loss.queue, point.ended) < loss.order]
         return max(earlier, key=lambda point: point.began, default=None)

@@ -4,15 +4,22 @@ import pytest
 
 from tests.backups.sim.ledger import Violation
 from tests.backups.sim.plants import PLANTS
-from tests.backups.sim.schedule import run_seed
+from tests.backups.sim.seeds import run_seed
 
 SEARCHED_SEEDS = 600
-ONCE_FAILED = (11821, 11827, 13744, 14649, 15145, 15337)
+ONCE_FAILED = (189, 205, 237, 2411, 21227)
+ONCE_FAILED_WITHOUT_COPIES = (11821, 11827, 13744, 14649, 14871, 15145, 15337)
 
 
-@pytest.mark.parametrize("seed", [*range(5), *ONCE_FAILED])
+@pytest.mark.parametrize("seed", range(5))
 def test_a_seed_keeps_the_promises(seed):
     run_seed(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [*ONCE_FAILED, *ONCE_FAILED_WITHOUT_COPIES])
+def test_a_seed_that_once_failed_keeps_the_promises(seed):
+    run_seed(seed, may_copy=seed in ONCE_FAILED)
 
 
 def test_a_seed_can_be_replayed():

@@ -1,11 +1,12 @@
 """Fetches a repository's objects and documents, and checks each against the reference to it."""
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from rmqcluster.backups.storing.points import deltas
 from rmqcluster.backups.storing.points.manifests import Document
-from rmqcluster.backups.storing.points.objects import LABEL, Damaged, Stored, unsealed
+from rmqcluster.backups.storing.points.objects import LABEL, PACKS, Damaged, Stored, unsealed
 from rmqcluster.base.parallel import in_parallel
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.backups.keys import BackupKey
@@ -19,6 +20,7 @@ class ObjectReader:
     def __init__(self, storage: ReadableStorage, key: BackupKey) -> None:
         self.storage = storage
         self.key = key
+        self.spares: Sequence[ObjectReader] = ()  # of other places, which may have the same objects
 
     def get(self, name: str) -> bytes | None:
         """Return an object's encrypted bytes, or None if it is missing.
@@ -37,13 +39,30 @@ class ObjectReader:
             raise Damaged(self.storage, name, f"cannot be read, unlike other objects there ({error})") from error
 
     def fetch(self, stored: Stored) -> bytes:
-        """Return an object's encrypted bytes."""
+        """Return an object's encrypted bytes, from a spare if they cannot be had here."""
+        try:
+            return self._fetch_own(stored)
+        except (Damaged, StorageFailed):
+            for spare in self.spares:
+                with suppress(Damaged, StorageFailed):
+                    return spare._fetch_own(stored)
+            raise
+
+    def _fetch_own(self, stored: Stored) -> bytes:
         data = self.get(stored.name)
         if data is None:
             raise Damaged(self.storage, stored.name, "is missing")
         if not stored.matches(data):
             raise Damaged(self.storage, stored.name, "is damaged or was replaced: its checksum is wrong")
         return data
+
+    def sizes_of(self, objects: Sequence[Stored]) -> dict[str, int]:
+        """Return the sizes of those objects that have the right one, here or in a spare."""
+        listings = [self.storage.list(PACKS)]
+        for spare in self.spares:
+            with suppress(StorageFailed):
+                listings.append(spare.storage.list(PACKS))
+        return {each.name: each.size for each in objects if any(at.get(each.name) == each.size for at in listings)}
 
     def fetch_intact(self, objects: Iterable[Stored]) -> dict[Stored, bytes]:
         """Fetch several small objects at once, and leave out the damaged ones."""
