@@ -234,8 +234,8 @@ def test_no_command_is_cut_short_when_the_tries_are_used_up(part, kind):
         assert max(len(str(note)) for note in notes_of(o)) <= REMARK_LIMIT
 
 
-# Only a plugin can be silent, and only a stream's replica damaged.
-@pytest.mark.parametrize("state", sorted(set(PartState) - {PartState.SILENT, PartState.DAMAGED}))
+# Only a plugin can be silent, and only a replica damaged or altered.
+@pytest.mark.parametrize("state", sorted(set(PartState) - {PartState.SILENT, PartState.DAMAGED, PartState.ALTERED}))
 def test_clients_are_not_called_ok_beside_a_part_that_may_refuse_them(state):
     def headline(*parts):
         notes = notes_of(seeing(*parts, queues=[WHOLE]))
