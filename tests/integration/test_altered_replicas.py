@@ -5,13 +5,18 @@ import json
 import pytest
 
 from rmqcluster.broker.erlang import json_answer
+from tests.integration.cut_shop import QUORUM, STREAM, new_shop
 from tests.integration.movers import body
-from tests.integration.test_backup_cuts import QUORUM, STREAM, shop  # noqa: F401
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.cuts import change_a_byte
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.usefixtures("unpaused")]
-# ruff: noqa: F811
+
+
+@pytest.fixture
+def shop(formed, monkeypatch):
+    with new_shop(formed, monkeypatch) as made:
+        yield made
 
 
 @pytest.fixture

@@ -13,9 +13,9 @@ from rmqcluster.cluster.core.operations import OperationKind
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.errors import CommandFailed
+from tests.cluster.rules.damage_builder import seeing
 from tests.cluster.rules.repair_builder import notes_of, status_of
 from tests.cluster.rules.rule_checks import fires
-from tests.cluster.rules.test_monitor_damaged_streams import seeing
 from tests.support.builders.rule_builder import ALL, A, B, C, queue
 
 ORDERS = replace(queue("orders"), leader=C)

@@ -7,27 +7,17 @@ import pytest
 from rmqcluster.cluster.core import actions as act
 from rmqcluster.cluster.core import repairs
 from rmqcluster.cluster.core.operations import OperationKind
-from rmqcluster.cluster.core.queues.facts import MemberDisk, QueueKind
 from rmqcluster.cluster.core.queues.parts import DownPart, PartKind, PartState
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.store.fields import REMARK_LIMIT
-from tests.cluster.rules.repair_builder import KNOWN, notes_of, status_of
+from tests.cluster.rules.damage_builder import GIB, STREAM, seeing
+from tests.cluster.rules.repair_builder import notes_of, status_of
 from tests.cluster.rules.rule_checks import fires
-from tests.support.builders.monitor_builder import holder
-from tests.support.builders.rule_builder import ALL, NOW, A, B, C, member, queue, report
+from tests.support.builders.rule_builder import ALL, B, C
 
-GIB = 2**30
-STREAM = replace(queue("log"), kind=QueueKind.STREAM, leader=A)
 GAP = "offsets 172 to 257 are missing"
 DAMAGED = DownPart(C, PartKind.STREAM, PartState.DAMAGED, STREAM.vhost, STREAM.name, lasting=True, evidence=GAP)
 ONLY_C = frozenset({C})
-
-
-def seeing(*parts, stream=STREAM, spare_bytes=100 * GIB, version="4.2.5", **in_report):
-    o = holder(announced=[member(node, operations=KNOWN, version=version) for node in (B, C)])
-    disks = {node: MemberDisk(spare_bytes, node, {(stream.vhost, stream.name): GIB}) for node in ALL}
-    inspected = replace(report(stream), down_parts=parts, disks=disks, **in_report)
-    return replace(o, queues=inspected, queues_at=NOW, broker=replace(o.broker, version="4.2.5"))
 
 
 @pytest.mark.parametrize(
