@@ -115,6 +115,28 @@ def test_a_converted_queue_keeps_its_dead_letters_until_it_gets_a_limit(adapting
     }
 
 
+@pytest.mark.slow
+def test_a_converted_queue_keeps_its_dead_letters_where_the_default_stays_classic(adapting_site):
+    site = adapting_site
+    site.api.send("PUT", api_path("vhosts", VHOST), {"default_queue_type": "classic"})
+    with site.connection() as connection:
+        connection.channel().queue_declare("dead", durable=True)
+        connection.channel().queue_declare("source", durable=True, arguments=TO_DEAD)
+    site.cluster.ask(1, "convert", "source", "--vhost", VHOST, "--yes")
+    assert keeps_dead_letters(site) == {"source"}
+
+    channel = site.channel(1)
+    for named in ({}, {"x-queue-type": "classic"}, {"x-queue-type": "quorum"}):
+        channel.queue_declare("source", durable=True, arguments=TO_DEAD | named)
+    bodies = publish(channel, "", "source", MANY)
+    assert len(list(islice(channel.consume("source"), MANY))) == MANY
+    channel.basic_nack(0, multiple=True, requeue=False)
+    channel.queue_delete("source")
+    assert drain(channel, "dead") == bodies
+    channel.queue_declare("source", durable=True, arguments=TO_DEAD)
+    assert site.types() == {"dead": "classic", "source": "classic"}
+
+
 def test_dead_letters_without_a_route_are_dropped_and_hold_up_no_other(adapting_site):
     channel = adapting_site.channel()
     channel.queue_declare("source", durable=True, arguments=AT_ONCE | {"x-dead-letter-exchange": "amq.direct"})

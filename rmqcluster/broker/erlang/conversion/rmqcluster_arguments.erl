@@ -22,8 +22,7 @@ with_own(Old, Declared) ->
     Maximum = [Field || {<<"x-max-priority">>, _, _} = Field <- amqqueue:get_arguments(Old)]
         ++ rmqcluster_priorities:as_declared(Old),
     MayAdd = case amqqueue:get_type(Old) of
-        rabbit_classic_queue ->
-            rmqcluster_dead_letters:may_add() andalso rmqcluster_untyped:is_default(amqqueue:get_vhost(Old));
+        rabbit_classic_queue -> rmqcluster_dead_letters:may_add();
         _ -> rmqcluster_untyped:added(Old) =/= []
     end,
     New = rabbit_policy:set(rmqcluster_untyped:record(amqqueue:get_name(Old), Declared, rabbit_quorum_queue)),

@@ -14,7 +14,7 @@
 -module(rmqcluster_conversion).
 -export([run/3, start/2, prepare/2, fence/2, move/2, swap/2, close/2, give_up/2, renew/2]).
 -export([survey/2, is_mandated/2, take_over/2, stop/2]).
--import(rmqcluster_fence, [feeders/1, hold_feeders/2]).
+-import(rmqcluster_fence, [hold_feeders/2]).
 -import(rmqcluster_queues, [journal/0, save/1, entries/1, wave/1, queue/1, helper/1, arguments/1]).
 -import(rmqcluster_queues, [lookup/1, exists/1, is_old/1, is_away/1, setting/2, declare/2, settled_count/1]).
 -import(rmqcluster_tools, [catch_up/0, everywhere/2, exclusively/1, in_parallel/2, user/0]).
@@ -101,7 +101,8 @@ prepare(_, VHost) ->
     %% Queues with a TTL go first. If such a queue is held as a feeder and its member restarts, it dead-letters before
     %% its target is back.
     Delays = [Entry || Entry <- entries(VHost), Q <- lookup(queue(Entry)), setting(<<"message-ttl">>, Q) =/= []],
-    [[Name, [Feeder || {resource, _, _, Feeder} <- feeders([queue(Entry)])]]
+    Routes = rmqcluster_feeders:routes(VHost, rmqcluster_queue_records:up(VHost)),
+    [[Name, [Feeder || {resource, _, _, Feeder} <- rmqcluster_feeders:feeders([queue(Entry)], Routes)]]
         || #{<<"name">> := Name} = Entry <- lists:uniq(Delays ++ entries(VHost)), exists(helper(Entry)),
         is_old(Entry) orelse (catch is_away(Entry)) =/= false].
 

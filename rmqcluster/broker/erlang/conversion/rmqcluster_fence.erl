@@ -10,8 +10,9 @@
 %% In this module, `guard` is the gate's loop. To hold or park a queue is to suspend its process.
 -module(rmqcluster_fence).
 -behaviour(rabbit_channel_interceptor).
--export([raise_gate/1, lift/0, fenced/0, gates_of/1, gate/1, feeders/1, hold_feeders/2, hold/1, parked/2]).
+-export([raise_gate/1, lift/0, fenced/0, gates_of/1, gate/1, hold_feeders/2, hold/1]).
 -export([description/0, applies_to/0, init/1, intercept/3]).
+-import(rmqcluster_feeders, [feeders/2]).
 -import(rmqcluster_queues, [entries/1, helper/1, repair/1, lookup/1, exists/1, setting/2]).
 -import(rmqcluster_tools, [install/1, everywhere/2, exclusively/1, has_majority/0, await/3, aside/1, now_ms/0]).
 
@@ -67,7 +68,7 @@ guard(#{vhost := VHost, wave := Wave} = Fence, Holders, Until) ->
             guard(maps:merge(Fence, Changes), Holders, now_ms() + lease_ms());
         {hold, Pids} ->
             [unlink(Holder) andalso exit(Holder, kill) || Holder <- maps:values(maps:without(Pids, Holders))],
-            New = [{Pid, spawn_link(fun() -> park(Pid) end)} || Pid <- Pids, not is_map_key(Pid, Holders)],
+            New = [{Pid, rmqcluster_feeders:park(Pid, fun() -> ok end)} || Pid <- Pids, not is_map_key(Pid, Holders)],
             guard(Fence, maps:merge(maps:with(Pids, Holders), maps:from_list(New)), Until);
         sweep ->
             rabbit_boot_state:get() =:= stopping andalso exit(shutdown),
@@ -189,39 +190,13 @@ wait_at(Gate, Infos) ->
 
 %% Dead letters
 
-%% Returns the names of the queues whose dead letters may reach one of the Targets.
-feeders([{resource, VHost, _, _} | _] = Targets) -> feeders(Targets, routes(VHost)).
-
-%% Returns the vhost's exchanges, and {Name, Exchange, RoutingKeys} for each queue that dead-letters.
-routes(VHost) ->
-    {rabbit_exchange:list(VHost), [{amqqueue:get_name(Q), Exchange, setting(<<"dead-letter-routing-key">>, Q)}
-        || Q <- rmqcluster_queue_records:up(VHost), Exchange <- setting(<<"dead-letter-exchange">>, Q)]}.
-
-feeders([{resource, VHost, _, _} | _] = Targets, {AllExchanges, Senders}) ->
-    Exchanges = upstream(Targets, [], AllExchanges),
-    Feeds = fun
-        (<<>>, [Key]) -> lists:member(rabbit_misc:r(VHost, queue, Key), Targets);
-        (<<>>, []) -> true;
-        (Exchange, _) -> lists:member(rabbit_misc:r(VHost, exchange, Exchange), Exchanges)
-    end,
-    [Name || {Name, Exchange, Key} <- Senders, Feeds(Exchange, Key)].
-
-%% Returns the exchanges that can route to these queues or exchanges, also indirectly or through alternate exchanges.
-upstream([], Visited, _) -> Visited;
-upstream([{resource, _, Kind, Name} = Next | Rest], Visited, Exchanges) ->
-    Alternate = fun(X) -> rabbit_policy:get_arg(<<"alternate-exchange">>, <<"alternate-exchange">>, X) end,
-    Sources = [element(2, Binding) || Binding <- rabbit_binding:list_for_destination(Next)]
-        ++ [element(2, X) || Kind =:= exchange, X <- Exchanges, Alternate(X) =:= Name],
-    New = lists:usort(Sources) -- Visited,
-    upstream(New ++ Rest, New ++ Visited, Exchanges).
-
 %% Suspends the queues that dead-letter into the wave's queues or their helpers, on all members. The wave's own queues
 %% and helpers are never suspended.
 %% Messages that are sent to a suspended queue wait in memory, and are lost if its member dies. So a feeder that
 %% receives dead letters itself is suspended only for the swap, unless it has a TTL and so keeps sending.
 hold_feeders([#{<<"vhost">> := VHost} | _] = Wave, Phase) ->
     Targets = [Name(Entry) || Entry <- Wave, Name <- [fun rmqcluster_queues:queue/1, fun rmqcluster_queues:helper/1]],
-    Routes = routes(VHost),
+    Routes = rmqcluster_feeders:routes(VHost, rmqcluster_queue_records:up(VHost)),
     everywhere(hold, [[amqqueue:get_pid(Q) || Name <- feeders(Targets, Routes) -- Targets, Q <- lookup(Name),
         Phase =:= swapping orelse setting(<<"message-ttl">>, Q) =/= [] orelse feeders([Name], Routes) =:= []]]).
 
@@ -240,14 +215,3 @@ hold(Queues) ->
     [catch gen_server2:call({Delegate, Node}, {invoke, {erlang, is_pid, []}, #{Node => []}}, 5000)
         || Local =/= [], Delegate <- registered(), lists:prefix("delegate_", atom_to_list(Delegate)),
         Delegate =/= delegate_sup, not lists:prefix("delegate_management", atom_to_list(Delegate)), Node <- nodes()].
-
-%% Suspends the queue's process Pid for as long as the calling process lives.
-park(Pid) ->
-    Holder = self(),
-    catch sys:replace_state(Pid, fun(State) -> parked(Holder, State) end, infinity).
-
-%% Blocks until Holder has ended. This runs in the suspended process, between two of its messages.
-%% Unlike with `sys:suspend`, that process cannot stay suspended after its holder has died.
-parked(Holder, State) ->
-    Monitor = monitor(process, Holder),
-    receive {'DOWN', Monitor, _, _, _} -> State end.

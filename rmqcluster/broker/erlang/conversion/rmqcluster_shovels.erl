@@ -32,7 +32,7 @@ stop({Supervisor, Worker}) ->
         Holder = self(),
         Stop = fun(State) ->
             catch sys:terminate(Worker, {shutdown, restart}, 5000),
-            rmqcluster_fence:parked(Holder, State)
+            rmqcluster_feeders:parked(Holder, State)
         end,
         catch sys:replace_state(Supervisor, Stop, infinity)
     end),

@@ -16,17 +16,20 @@ answer_ms() -> 5000.
 %% does not answer.
 checked(Method, VHost, User) ->
     Resource = rabbit_misc:r(VHost, queue, queue_name(Method)),
-    rmqcluster_own_messages:await(Resource),
-    is_record(Method, 'queue.delete') andalso rmqcluster_creation:take_turn_to_delete(Resource),
-    Queue = rmqcluster_creation:untyped(Resource),
-    %% RabbitMQ is to refuse an account that lacks the permission, before that learns anything about the queue.
-    case Queue =/= none andalso is_permitted(User, Resource, needs(Method)) of
-        true ->
-            case holds_dead_letters(Queue) of
-                true -> refused("~ts still holds dead letters for a queue that is away; try again later", Resource);
-                false -> without_conditions(Method, Queue)
-            end;
+    %% RabbitMQ is to refuse an account that lacks the permission, before that learns of the queue or holds it up.
+    case is_permitted(User, Resource, needs(Method)) of
+        true -> once_settled(Method, Resource);
         false -> Method
+    end.
+
+%% The turn comes last, because dead letters may take longer than it lasts.
+once_settled(Method, Resource) ->
+    rmqcluster_own_messages:await(Resource),
+    case holds_dead_letters(rmqcluster_creation:untyped(Resource)) of
+        true -> refused("~ts still holds dead letters for a queue that is away; try again later", Resource);
+        false ->
+            is_record(Method, 'queue.delete') andalso rmqcluster_creation:take_turn_to_delete(Resource),
+            without_conditions(Method, rmqcluster_creation:untyped(Resource))
     end.
 
 is_permitted(User, Resource, Permission) ->
@@ -38,9 +41,15 @@ queue_name(#'queue.delete'{queue = Name}) -> Name.
 needs(#'queue.purge'{}) -> read;
 needs(#'queue.delete'{}) -> configure.
 
+holds_dead_letters(none) ->
+    false;
 holds_dead_letters(Queue) ->
-    rmqcluster_untyped:added(Queue) =/= [] andalso rmqcluster_dead_letters:await_sent(settled_leader(Queue)) =:= held.
+    %% A queue that another channel is just deleting has no leader, and this deletion still has to wait for its turn.
+    rmqcluster_untyped:added(Queue) =/= []
+        andalso (catch rmqcluster_dead_letters:await_sent(settled_leader(Queue))) =:= held.
 
+without_conditions(Method, none) ->
+    Method;
 without_conditions(#'queue.delete'{if_unused = IfUnused, if_empty = IfEmpty} = Method, Queue) when IfUnused; IfEmpty ->
     Leader = settled_leader(Queue),
     {ok, {_, Overview}, _} = ra:local_query(Leader, {rabbit_fifo, overview, []}, answer_ms()),

@@ -18,15 +18,8 @@ await(Resource) ->
         catch settled_leader(Queue, answer_ms())
     end.
 
-%% Returns the queue's leader, once it has applied all that this channel has sent it. For that, a command without effect
-%% follows the messages into their line. Fails if the queue does not answer.
+%% Returns the queue's leader, once it has applied all that this channel has sent it. Fails if the queue does not answer.
 settled_leader(Queue, TimeoutMs) ->
     {ok, _, Leader} = ra:members(amqqueue:get_pid(Queue), TimeoutMs),
-    {_, Monitor} = spawn_monitor(fun() ->
-        ok = ra:pipeline_command(Leader, rabbit_fifo:make_purge_nodes([]), 1, low),
-        receive {'$gen_cast', {queue_event, _, {_, {Outcome, _}}}} -> exit(Outcome)
-        after TimeoutMs -> exit(timeout)
-        end
-    end),
-    applied = receive {'DOWN', Monitor, _, _, Reason} -> Reason end,
+    ok = rmqcluster_ra:await_applied(Leader, TimeoutMs),
     Leader.

@@ -14,6 +14,8 @@
     {enables, recovery}]}).
 
 -record('queue.declare', {ticket, queue, passive, durable, exclusive, auto_delete, nowait, arguments}).
+-record('queue.delete', {ticket, queue, if_unused, if_empty, nowait}).
+-record('queue.purge', {ticket, queue, nowait}).
 -record('basic.get', {ticket, queue, no_ack}).
 
 %% The boot step. It runs again whenever the application `rabbit` is started, which empties the registry.
@@ -65,11 +67,22 @@ intercept(Method, Content, Client) ->
 %% Returns the method that the channel is to handle, or closes the channel.
 checked(Method, {VHost, User}) ->
     %% Asking for the default fails while the vhost is being deleted.
-    case (catch rmqcluster_untyped:is_default(VHost)) =:= true andalso adapted(Method, VHost, User) of
+    IsOurs = (catch rmqcluster_untyped:is_default(VHost) orelse meets_additions(Method, VHost)) =:= true,
+    case IsOurs andalso adapted(Method, VHost, User) of
         false -> Method;
         {refused, Error} -> rabbit_misc:protocol_error(Error);
         Adapted -> Adapted
     end.
+
+%% Tells whether the method would notice the arguments that a converted queue has been given, in a vhost with another
+%% default. RabbitMQ does not compare them when a client declares such a queue as a classic one.
+meets_additions(#'queue.declare'{arguments = Arguments} = Method, VHost) ->
+    type(<<"quorum">>) -- Arguments =:= [] andalso has_additions(resource(Method, VHost));
+meets_additions(#'queue.delete'{queue = Name}, VHost) -> has_additions(rabbit_misc:r(VHost, queue, Name));
+meets_additions(#'queue.purge'{queue = Name}, VHost) -> has_additions(rabbit_misc:r(VHost, queue, Name));
+meets_additions(_, _) -> false.
+
+has_additions(Resource) -> added_to(rmqcluster_creation:untyped(Resource)) =/= [].
 
 adapted(Method, VHost, User) ->
     try

@@ -7,6 +7,7 @@
 -export([install/0, start_link/0, init/1, start_worker/1]).
 
 pause_ms() -> 10.
+failure_pause_ms() -> 1000.
 answer_ms() -> 1000.
 hibernate_ms() -> 240000.  % as in rabbit_fifo_dlx_worker
 
@@ -16,7 +17,9 @@ install() ->
     {ok, undefined, {continue, queue}} = rabbit_fifo_dlx_worker:init(queue),
     true = erlang:function_exported(rabbit_fifo_dlx_worker, start_link, 1),
     ok = rabbit_sup:stop_child(rabbit_fifo_dlx_sup),
-    ok = rabbit_sup:start_supervisor_child(rabbit_fifo_dlx_sup, rmqcluster_workers, []).
+    try ok = rabbit_sup:start_supervisor_child(rabbit_fifo_dlx_sup, rmqcluster_workers, [])
+    after whereis(rabbit_fifo_dlx_sup) =:= undefined andalso rabbit_sup:start_supervisor_child(rabbit_fifo_dlx_sup)
+    end.
 
 start_link() -> supervisor:start_link({local, rabbit_fifo_dlx_sup}, rmqcluster_workers, []).
 
@@ -32,10 +35,22 @@ work(Resource) ->
     case runs_here(Resource) of
         true ->
             Options = [{hibernate_after, hibernate_ms()}],
-            gen_server:enter_loop(rabbit_fifo_dlx_worker, Options, undefined, {continue, Resource});
+            try gen_server:enter_loop(rabbit_fifo_dlx_worker, Options, undefined, {continue, Resource})
+            catch Class:Reason:Stack ->
+                is_failure(Reason) andalso pause_after_failure(Resource),
+                erlang:raise(Class, Reason, Stack)
+            end;
         false -> ok;
         unknown -> work(Resource)
     end.
+
+is_failure({shutdown, _}) -> false;
+is_failure(Reason) -> Reason =/= normal andalso Reason =/= shutdown.
+
+%% Keeps a worker that always fails from flooding the log. Its supervisor can end it meanwhile.
+pause_after_failure(Resource) ->
+    process_flag(trap_exit, false),
+    runs_here(Resource) =:= true andalso timer:sleep(failure_pause_ms()).
 
 %% Tells whether the queue has a replica on this member, whose copy of the metadata may lack a new queue.
 runs_here(Resource) ->

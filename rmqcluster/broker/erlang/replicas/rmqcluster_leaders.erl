@@ -3,41 +3,51 @@
 -export([move/2, give_up/0]).
 
 election_ms() -> 500.
+held_election_ms() -> 5000.
 poll_ms() -> 5.
 
 %% Each of Moves is [VHost, Name, From, To]. Returns how many transfers could not be begun, or `busy` during another
 %% rebalance.
 %% A transfer returns before its election is over. Elections that begin together wait for each other's writes, and
 %% publishers wait for all of them. So each is awaited before the next begins, for half a second at most. After PacedMs,
-%% the rest begin together.
+%% the rest begin together, except those for which other queues have to be suspended (rmqcluster_quiet.erl).
 move(Moves, PacedMs) ->
-    PacedUntil = now_ms() + PacedMs,
     Running = lists:map(fun erlang:atom_to_binary/1, rmqcluster_metadata:running()),
+    Routes = maps:from_list([{VHost, rmqcluster_quiet:routes(VHost)} || VHost <- lists:usort(lists:map(fun erlang:hd/1, Moves))]),
+    PacedUntil = now_ms() + PacedMs,
     Lock = {rebalance_queues, self()},  % RabbitMQ's own rebalance takes the same lock.
     case global:set_lock(Lock, [node() | nodes()], 0) of
         false -> busy;
         true ->
-            try length([Move || Move <- Moves, not move(Move, Running, PacedUntil)])
+            try length([Move || [VHost, _, _, To] = Move <- Moves,
+                                not (lists:member(To, Running) andalso move(Move, maps:get(VHost, Routes), PacedUntil))])
             after global:del_lock(Lock)
             end
     end.
 
-move([VHost, Name, From, To], Running, PacedUntil) ->
+move([VHost, Name, From, To], Routes, PacedUntil) ->
     case rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)) of
         {ok, Queue} ->
-            RaName = rmqcluster_ra:name(Queue),
-            lists:member(To, Running)
-                andalso ok =:= (catch ra:transfer_leadership(server(RaName, From), server(RaName, To)))
-                andalso await_election(server(RaName, To), min(now_ms() + election_ms(), PacedUntil));
+            [Leader, Heir] = [{rmqcluster_ra:name(Queue), binary_to_existing_atom(Node)} || Node <- [From, To]],
+            HasTime = now_ms() < PacedUntil,
+            case rmqcluster_quiet:feeders(Queue, Routes) of
+                [] -> transfer(Leader, Heir, [Heir], min(now_ms() + election_ms(), PacedUntil));
+                Feeders ->
+                    %% Dead letters go to the old leader for a while, which passes them on once it knows the new one.
+                    Transfer = fun() -> transfer(Leader, Heir, [Heir, Leader], now_ms() + held_election_ms()) end,
+                    HasTime andalso rmqcluster_quiet:while_held(Feeders, Leader, Transfer)
+            end;
         _ -> true
     end.
 
-server(RaName, NodeName) -> {RaName, binary_to_existing_atom(NodeName)}.
+%% Tells whether the transfer has begun, once each of Witnesses knows that the heir leads, or the time is up.
+transfer(Leader, Heir, Witnesses, Until) ->
+    ok =:= (catch ra:transfer_leadership(Leader, Heir))
+        andalso lists:all(fun(Witness) -> await_election(Witness, Heir, Until) end, Witnesses).
 
-%% Waits until the heir knows that it leads, or until the time is up.
-await_election({RaName, Node} = Heir, Until) ->
+await_election({RaName, Node} = Witness, Heir, Until) ->
     now_ms() >= Until orelse Heir =:= rpc:call(Node, ra_leaderboard, lookup_leader, [RaName], election_ms())
-        orelse begin timer:sleep(poll_ms()), await_election(Heir, Until) end.
+        orelse begin timer:sleep(poll_ms()), await_election(Witness, Heir, Until) end.
 
 now_ms() -> erlang:monotonic_time(millisecond).
 

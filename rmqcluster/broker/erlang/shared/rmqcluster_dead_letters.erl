@@ -5,7 +5,7 @@
 %% a queue with a limit does not get them, and a queue loses them when a policy gives it one.
 %% queue_types/rmqcluster_sweeper.erl deals with the dead letters that no queue takes.
 -module(rmqcluster_dead_letters).
--export([may_add/0, additions/1, withdraw_for/1, await_sent/1]).
+-export([may_add/0, additions/1, is_at_least_once/1, withdraw_for/1, await_sent/1]).
 
 strategy() -> {<<"x-dead-letter-strategy">>, longstr, <<"at-least-once">>}.
 overflow() -> {<<"x-overflow">>, longstr, <<"reject-publish">>}.
@@ -38,8 +38,8 @@ suits(Queue) ->
         andalso not rmqcluster_queue_records:has_length_limit(Queue).
 
 is_at_least_once(Queue) ->
-    setting(<<"dead-letter-exchange">>, Queue) =/= undefined andalso chosen_strategy(Queue) =:= <<"at-least-once">>
-        andalso rmqcluster_overflow:refuses(Queue).
+    amqqueue:get_type(Queue) =:= rabbit_quorum_queue andalso setting(<<"dead-letter-exchange">>, Queue) =/= undefined
+        andalso chosen_strategy(Queue) =:= <<"at-least-once">> andalso rmqcluster_overflow:refuses(Queue).
 
 chosen_strategy(Queue) -> setting(<<"dead-letter-strategy">>, Queue).
 

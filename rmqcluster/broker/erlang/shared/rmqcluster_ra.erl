@@ -1,6 +1,6 @@
 %% Finds this broker's Ra servers, such as the replicas of quorum queues, and reads what Ra's tables say about them.
 -module(rmqcluster_ra).
--export([name/1, uid/1, directory/1, running/0, membership/1, counter/3, save_names/2, inside/3]).
+-export([name/1, uid/1, directory/1, running/0, membership/1, counter/3, save_names/2, inside/3, await_applied/2]).
 
 %% Returns the name of a quorum queue's Raft group, under which each of its replicas is registered.
 name(Queue) ->
@@ -44,6 +44,21 @@ inside(Server, TimeoutMs, Fun) ->
     try sys:replace_state(Server, Look, TimeoutMs)
     catch error:{callback_failed, _, {throw, {result, Result}}} -> Result
     end.
+
+%% Waits until a quorum queue's leader has applied the messages that have reached it, and fails if it does not answer.
+%% They wait in a line of low priority, which other commands overtake. So a command without effect joins that line.
+await_applied(Leader, TimeoutMs) ->
+    {_, Monitor} = spawn_monitor(fun() ->
+        monitor(process, Leader),
+        ok = ra:pipeline_command(Leader, rabbit_fifo:make_purge_nodes([]), 1, low),
+        receive
+            {'$gen_cast', {queue_event, _, {_, {Outcome, _}}}} -> exit(Outcome);
+            {'DOWN', _, _, _, _} -> exit(gone)
+        after TimeoutMs -> exit(timeout)
+        end
+    end),
+    applied = receive {'DOWN', Monitor, _, _, Reason} -> Reason end,
+    ok.
 
 %% Has these members write the names of their replicas to disk, and fails if one does not.
 %% Ra saves a new replica's name only after a while. One whose member dies before that starts again empty, although it

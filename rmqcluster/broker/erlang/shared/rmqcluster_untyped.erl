@@ -17,7 +17,7 @@ is_derived(Policy) -> is_named(derived_prefix(), Policy).
 
 is_named(Prefix, Policy) -> string:prefix(proplists:get_value(name, Policy), Prefix) =/= nomatch.
 
-%% Tells whether quorum is the vhost's default type. Only there do the members adapt their clients' methods.
+%% Tells whether quorum is the vhost's default type. Only there do the members adapt all their clients' methods.
 is_default(VHost) ->
     Arguments = rabbit_amqqueue:augment_declare_args(VHost, true, false, false, []),
     rabbit_amqqueue:get_queue_type(Arguments) =:= rabbit_quorum_queue.
