@@ -217,7 +217,8 @@ ALLOWED = [
     row_of(
         "old_delivery",
         "After a queue is deleted and declared again, settling an old delivery may have no effect, where a classic "
-        "queue would settle one of its new messages instead, or crash.",
+        "queue would settle one of its new messages instead, or crash. "
+        "If the new queue is classic, it may be another of its messages that is settled.",
         causes.OLD_DELIVERY,
         causes.CRASH_ALONE,
     ),

@@ -43,14 +43,17 @@ class ThriftyBrokers(stock.StockBrokers):
 
 
 @contextmanager
-def rabbitmq_alone():
+def rabbitmq_alone(members):
+    """It has as many members as our cluster, since classic queues on two members race where those on one do not."""
     with tempfile.TemporaryDirectory(prefix="rmqcluster-alone-") as name:
         Path(name).chmod(0o755)
         plugins = "[rabbitmq_management].\n"
-        brokers = ThriftyBrokers(Path(name), find_scripts(os.environ), 1, stock.LOOPBACK, None, SETTINGS_ALONE, plugins)
+        scripts = find_scripts(os.environ)
+        brokers = ThriftyBrokers(Path(name), scripts, members, stock.LOOPBACK, None, SETTINGS_ALONE, plugins)
         try:
             brokers.start_epmd()
-            brokers.start(0)
+            for number in range(members):
+                brokers.start(number)
             yield Broker(brokers.amqp, brokers.management[0], stock.USER, stock.PASSWORD)
         finally:
             for process in list(brokers.processes):
@@ -68,7 +71,7 @@ def started_with_cluster(members):
     with closing(Cluster(members, SETTINGS_OF_NEW_CLUSTER)) as cluster:
         cluster.redis_start()
         cluster.start(extra=THRIFTY_VM)
-        with rabbitmq_alone() as alone:
+        with rabbitmq_alone(members) as alone:
             cluster.await_members()
             yield alone, cluster
 

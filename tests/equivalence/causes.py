@@ -296,7 +296,7 @@ SUCCESSOR = Cause(
 )
 HIGHEST_PREFETCH = Cause(holds_highest_prefetch, is_waiting_or_refused, newest_if_missing)
 LATE_OVERFLOW = Cause(overrides_overflow, is_content_or_outcome, newest_messages)
-OLD_DELIVERY = Cause(ignores_old_delivery, is_content)
+OLD_DELIVERY = Cause(ignores_old_delivery, is_content, queues_in=lambda scene: scene.alone.settled_orphans)
 CRASH_ALONE = Cause(crashes_at_old_delivery, is_effect_of_crash)
 OLD_LIMIT = Cause(meets_old_limit, is_content, all_messages)
 LATE_LIMIT = Cause(keeps_messages_at_late_limit, is_content)

@@ -209,6 +209,8 @@ CASES = [
     ("old_delivery", scene({}, [REQUEUE], seen(12, orphans=1), seen(11, orphans=1))),
     (None, scene({}, [REQUEUE], seen(12, orphans=1), seen(10, orphans=1))),
     (None, scene({}, [REQUEUE], seen(12), seen(11))),
+    ("old_delivery", scene(None, [REQUEUE], seen(orphans=1), seen(got="a", orphans=1))),
+    (None, scene(None, [REQUEUE], seen(), seen(got="a"))),
     ("old_delivery", scene({}, [ACK], seen(5, got="abc", orphans=1), seen(6, got="ab", orphans=1))),
     (None, scene({}, [ACK], seen(5, got="abc"), seen(6, got="ab"))),
     ("old_delivery", scene({}, [ACK], seen("error 404", orphans=1), seen(9, orphans=1))),

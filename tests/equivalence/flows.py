@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import cached_property
 from math import inf
+from operator import attrgetter
 
 from tests.equivalence.observations import ABSENT, Aspect
 from tests.equivalence.scene import LIMITS, Scene
@@ -244,9 +245,10 @@ class Cause:
     is_at_work: Callable  # in a flow
     shows_as: Callable  # takes a difference and a flow
     may_lose: Callable | None = None  # returns those of a flow's publications that it may lose
+    queues_in: Callable = attrgetter("queues")  # returns the names of a scene's queues in which it can be at work
 
     def _flows(self, scene):
-        return filter(self.is_at_work, (Flow(name, scene) for name in scene.queues))
+        return filter(self.is_at_work, (Flow(name, scene) for name in self.queues_in(scene)))
 
     def explains(self, difference, scene):
         return any(self.shows_as(difference, flow) for flow in self._flows(scene))
