@@ -45,6 +45,7 @@ class CountedMessages(NamedTuple):
     delivered: int = 0  # those that a consumer holds or has returned
     dead_letters: int = 0  # those that the queue keeps until their receivers confirm them
     age_seconds: int = 0  # how long ago a stream's oldest segment was completed
+    ready: int = 0  # those that a queue could deliver now; the rest of `limited` are dead letters or delayed
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,17 +1,19 @@
 """Purges classic and quorum queues through the management API, and reports the outcome for each.
 
 Streams are left alone. RabbitMQ cannot purge one: only its retention removes its messages.
+
+The counts come from the queues themselves, since the API's statistics lag and may call a full queue empty.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import Command
 from rmqcluster.base.suggestions import queue_suggestion
 from rmqcluster.base.text import printable
+from rmqcluster.broker.admin.discards import CountedMessages, QueueCounter
 from rmqcluster.broker.http import ApiClosed, ManagementClient, StatusError, api_path
-from rmqcluster.cluster.core.queues.held import held_back
 from rmqcluster.errors import CommandFailed, RmqclusterError, WrongArgument
 
 PLANNED, PURGED, FAILED, LEFT_ALONE = "planned", "purged", "failed", "left_alone"  # the outcome for a queue
@@ -20,7 +22,7 @@ Entry = dict[str, Any]  # one queue of the report, with the fields that `planned
 
 def plan(admin: ManagementClient, names: Collection[str] = (), vhost: str | None = None) -> list[Entry]:
     """List the chosen queues with what a purge would do to each, without changing anything. See `chosen`."""
-    rows = admin.rows("/api/queues?disable_stats=true&enable_queue_totals=true")
+    rows = admin.rows("/api/queues?disable_stats=true")
     return chosen([planned(row) for row in rows], names, vhost)
 
 
@@ -52,27 +54,43 @@ def _no_queue(entries: list[Entry], name: str | None, vhost: str | None) -> Wron
 
 
 def planned(row: Mapping[str, Any]) -> Entry:
-    """Make the entry for a queue that the management API lists. "ready" is None if the broker reports no count.
-
-    "held" is there only for a queue that has dead letters or delayed retries.
-    """
-    held = held_back(row)
+    """Make the entry for a queue that the management API lists. "ready" is None unless it is `counted`."""
     return {
         "vhost": row["vhost"],
         "name": row["name"],
         "type": row.get("type"),
-        "ready": row.get("messages_ready", row.get("messages")),
+        "ready": None,
         "outcome": LEFT_ALONE if row.get("type") == "stream" else PLANNED,
         "error": None,
-    } | ({"held": held} if held else {})
+    }
 
 
-def purge(admin: ManagementClient, names: Collection[str] = (), vhost: str | None = None) -> Iterator[Entry]:
-    """Purge the chosen queues, and yield each one's entry with its outcome.
+def counted(entries: list[Entry], counter: QueueCounter, say: Callable[[str], object]) -> list[Entry]:
+    """Return a plan with the counts of the queues that answer. If none can be asked, `say` gets the reason.
+
+    "held" is there only for a queue that has dead letters or delayed retries.
+    """
+    try:
+        counts = counter.backlogs((entry["vhost"], entry["name"]) for entry in entries if entry["outcome"] == PLANNED)
+    except RmqclusterError as error:  # A purge itself needs neither the cookie nor RabbitMQ's tools.
+        say(f"the queues could not be counted: {error}")
+        return entries
+    return [entry | _count_fields(counts.get((entry["vhost"], entry["name"]))) for entry in entries]
+
+
+def _count_fields(count: CountedMessages | None) -> Entry:
+    if count is None:
+        return {}
+    held = count.limited - count.ready
+    return {"ready": count.ready} | ({"held": held} if held else {})
+
+
+def purge(admin: ManagementClient, entries: list[Entry]) -> Iterator[Entry]:
+    """Purge the queues of a plan, and yield each one's entry with its outcome.
 
     A queue that RabbitMQ refuses to purge is marked as failed, and the others follow. Raises BrokerUnavailable.
     """
-    for entry in plan(admin, names, vhost):
+    for entry in entries:
         if entry["outcome"] == PLANNED:
             try:
                 admin.send("DELETE", api_path("queues", entry["vhost"], entry["name"], "contents"))
@@ -108,10 +126,11 @@ def summary(entries: list[Entry]) -> dict[str, Any]:
 
 
 def extent(entries: list[Entry]) -> str:
-    """Say what a planned purge deletes, as the object of a sentence. The brokers' counts lag by some seconds."""
+    """Say what a planned purge deletes, as the object of a sentence."""
     counts = [entry["ready"] for entry in entries if entry["outcome"] == PLANNED]
     unknown = f", and {quantity(counts.count(None), 'queue')} not counted" if None in counts else ""
-    return f"every message in {quantity(len(counts), 'queue')} ({sum(filter(None, counts)):,} ready{unknown})"
+    ready = "their number is unknown" if set(counts) == {None} else f"{sum(filter(None, counts)):,} ready{unknown}"
+    return f"every message in {quantity(len(counts), 'queue')} ({ready})"
 
 
 def _total(entries: list[Entry]) -> str:

@@ -44,9 +44,10 @@ def purge(
     if not (is_all or queues or vhost is not None or options.only_plan):
         raise click.UsageError("nothing was purged. Name the queues or a --vhost, or give --all for every queue")
     request = None if no_point else PurgePointRequest(options.only_plan, queues, vhost)
+    operator = LocalOperator(lambda _: None, say=changes(warn))
     saved = None
     if not (options.only_plan or options.yes):
-        planned = target.ask(PurgeRequest(True, queues, vhost))
+        planned = target.ask(PurgeRequest(True, queues, vhost), operator)
         say(planned["text"], err=True)
         saved = _saved(target, request and replace(request, only_plan=True))
         confirm(Question(f"This deletes {extent(planned['queues'])}. Continue?"), options)
@@ -56,7 +57,7 @@ def purge(
         if not options.only_plan and any(warning not in accepted for warning in saved["warnings"]):
             confirm(Question("Nothing is purged yet. Purge all the same?"), options)
     with ended_in_order(), nullcontext() if options.only_plan else recorded():
-        answer = target.ask(PurgeRequest(options.only_plan, queues, vhost))
+        answer = target.ask(PurgeRequest(options.only_plan, queues, vhost), operator)
     if options.only_plan:
         outcome = "planned"
     elif answer["is_complete"]:

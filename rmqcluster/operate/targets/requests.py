@@ -11,7 +11,7 @@ from dataclasses import dataclass, fields
 from typing import Any
 
 from rmqcluster import __version__
-from rmqcluster.access.broker_choice import administrator
+from rmqcluster.access.broker_choice import administrator, evaluator, members_cookie
 from rmqcluster.access.operator_side import Operator
 from rmqcluster.access.session import Session
 from rmqcluster.backups.reading import brokers
@@ -26,6 +26,9 @@ from rmqcluster.base.process.streams import Piped
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.admin import purge
+from rmqcluster.broker.admin.discards import QueueCounter
+from rmqcluster.broker.definitions import live
+from rmqcluster.broker.http import ManagementClient
 from rmqcluster.deploy import remote
 from rmqcluster.deploy.relocation import handover
 from rmqcluster.deploy.relocation.transfer import MoveRequest
@@ -98,16 +101,30 @@ def _move(_session: Session, request: MoveRequest, operator: Operator) -> Answer
 
 def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answer:
     admin = administrator(session)
+
+    def plan() -> list[purge.Entry]:
+        return purge.counted(purge.plan(admin, request.queues, request.vhost), _counter(session, admin), operator.note)
+
     if request.only_plan:
-        return purge.summary(purge.plan(admin, request.queues, request.vhost))
+        return purge.summary(plan())
     entries = []
     try:
-        for entry in purge.purge(admin, request.queues, request.vhost):
+        for entry in purge.purge(admin, plan()):
             entries.append(entry)
             operator.progress(0)  # In a stack, this raises after a Ctrl-C, which spares the remaining queues.
     except BrokerUnavailable as error:
         raise BrokerUnavailable(f"nothing was purged, or not all: {error}. Run it again") from error
     return purge.summary(entries)
+
+
+def _counter(session: Session, admin: ManagementClient) -> QueueCounter:
+    """Return a counter that asks through the broker of `admin`, which has just answered."""
+
+    def evaluate(expression: str) -> Any:
+        node = next(node for node, address in session.brokers.items() if address == admin.address)
+        return evaluator(session, members_cookie(session), repeatable=True)(node, expression, live.SECONDS)
+
+    return QueueCounter(evaluate)
 
 
 def _purge_point(session: Session, request: PurgePointRequest, operator: Operator) -> Answer:

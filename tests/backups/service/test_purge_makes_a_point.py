@@ -27,6 +27,8 @@ RECORD = PointsRecord("a", "i1", 60, 0, 0, LastPoint(1, 0, "a", is_local=True), 
 
 
 class Api:
+    address = "a:15672"
+
     def __init__(self, world):
         self.world = world
         self.classic = []
@@ -57,10 +59,11 @@ def world(tmp_path, monkeypatch):
 @pytest.fixture
 def api(world, monkeypatch):
     made = Api(world)
+    session = SimpleNamespace(brokers={"rabbit@a": made.address}, settings=SimpleNamespace(cookie=None))
 
     def ask(_target, request, operator=None):
         is_report = isinstance(request, requests.CommandReport)
-        return {} if is_report else requests.answer(None, request, operator or requests.NO_OPERATOR)
+        return {} if is_report else requests.answer(session, request, operator or requests.NO_OPERATOR)
 
     monkeypatch.setenv("REDIS_URL", "redis://127.0.0.1:1")
     monkeypatch.setattr(requests, "administrator", lambda _: made)
@@ -176,6 +179,14 @@ def test_without_a_service_that_takes_requests_one_question_is_enough(world, api
 
     assert (done.code, done.kinds, list(api.purged), world.request, world.now) == (0, ["no_point"], ["orders"], "", 0)
     assert done.said.index(words) < done.said.index("Continue?")
+
+
+def test_without_the_cookie_it_purges_and_says_once_why_nothing_is_counted(api, purge):
+    done = purge("orders", typed="y\n")
+
+    assert (done.code, list(api.purged)) == (0, ["orders"])
+    assert done.said.count("could not be counted: RABBITMQ_ERLANG_COOKIE is not set") == 1
+    assert "0 ready" not in done.said
 
 
 def test_members_that_do_not_know_the_request_still_purge(api, purge, monkeypatch):

@@ -1,8 +1,9 @@
-"""Which queues a purge takes."""
+"""Which queues a purge takes, and what it says that they have."""
 
 import pytest
 
-from rmqcluster.broker.admin.purge import FAILED, LEFT_ALONE, PLANNED, PURGED, chosen, planned, summary
+from rmqcluster.broker.admin.discards import QueueCounter
+from rmqcluster.broker.admin.purge import FAILED, LEFT_ALONE, PLANNED, PURGED, chosen, counted, extent, planned, summary
 from rmqcluster.errors import WrongArgument
 
 QUEUES = [{"vhost": vhost, "name": name} for vhost, name in ["Aa", "Ab", "Bb", "Bc"]]
@@ -52,3 +53,17 @@ def test_the_last_line_counts_only_the_queues_that_are_emptied(outcomes, total):
     entries = [planned(QUEUES[0]) | {"outcome": outcome} for outcome in outcomes]
 
     assert summary(entries)["text"].splitlines()[-1] == total
+
+
+def test_the_counts_are_the_queues_own_and_never_the_statistics():
+    entries = [planned(queue | {"messages": 0, "messages_ready": 0}) for queue in QUEUES[:3]]
+    answers = [{"messages": 2001, "ready": 2000, "limited": 2000}, None, {"messages": 940, "limited": 940}]
+
+    entries = counted(entries, QueueCounter(lambda _: answers), pytest.fail)
+
+    assert summary(entries)["text"].splitlines()[:3] == [
+        "A a: would be purged (2000 ready)",
+        "A b: would be purged (unknown ready)",
+        "B b: would be purged (0 ready; 940 dead letters or delayed retries, which RabbitMQ purges from 4.3 on)",
+    ]
+    assert extent(entries[1:2]) == "every message in 1 queue (their number is unknown)"

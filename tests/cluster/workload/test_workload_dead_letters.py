@@ -6,7 +6,6 @@ from dataclasses import replace
 import pytest
 
 from rmqcluster.base.commands import PLAIN
-from rmqcluster.broker.admin import purge
 from rmqcluster.cluster.core.workload.sample import DeadEnd, DeadEndCause, DeadLetterCount, DeadLetterStrategy
 from rmqcluster.cluster.status.queue_problems import queues_of
 from rmqcluster.cluster.status.top import top_parts
@@ -145,11 +144,10 @@ def test_routes_that_could_not_be_followed_are_not_checked():
     assert Watched().run(lambda _: sample(has_routes=False), MINUTE).report.count("dropped") is None
 
 
-def test_tables_and_the_plan_of_a_purge_show_held_dead_letters():
+def test_tables_show_held_dead_letters():
     counts = {"messages": 940, "messages_ready": 0, "messages_unacknowledged": 0, "messages_dlx": 940}
     row = {"vhost": "shop", "name": "orders", "type": "quorum", "arguments": {}, **counts}
 
     assert top_parts(Watched().run(lambda _: holding(), 15).report, 0, PLAIN)[-1][1][1] == "0 (+940 dead)"
     assert contents._queue(row)[1] == "0 (+940 dead)"
     assert queues_of([row])[0].held_dead_letters == 940
-    assert "940 dead letters" in purge.line(purge.planned(row))

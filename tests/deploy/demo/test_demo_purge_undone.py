@@ -79,6 +79,24 @@ def test_a_restore_point_undoes_a_purge_and_a_deletion(demo):
     assert consume_all(demo) == NEW + ORDERS + NEW
 
 
+@pytest.mark.parametrize("kind", ["quorum", "classic"])
+def test_our_own_purge_shows_what_a_queue_has_just_received(demo, kind):
+    with demo.connection(1) as connection:
+        channel = connection.channel()
+        channel.queue_declare(kind, durable=True, arguments={"x-queue-type": kind})
+        channel.confirm_delivery()
+        for _ in range(200):
+            channel.basic_publish("", kind, b"new")
+        channel.basic_get(kind)  # A purge leaves this one, which is not acknowledged.
+
+        planned = demo.json("--demo", "purge", kind, "--plan")
+        channel.basic_publish("", kind, b"new")
+        purged = demo.json("--demo", "purge", kind, "--yes", "--no-point")
+        channel.queue_delete(kind)
+
+    assert [answer["queues"][0]["ready"] for answer in (planned, purged)] == [199, 200]
+
+
 @pytest.mark.usefixtures("orders")
 def test_our_own_purge_loses_nothing_that_came_after_the_last_regular_point(demo, monkeypatch):
     monkeypatch.setitem(demo.environment, "BACKUP_EVERY_SECONDS", "3600")

@@ -89,14 +89,15 @@ def test_clean_works_with_the_image_that_is_deployed(
 def test_a_purge_of_every_queue_needs_its_option_shows_the_counts_and_asks(
     deployed: EngineServer, run: Run, monkeypatch: pytest.MonkeyPatch, answer: str
 ) -> None:
-    rows = [{"name": "orders", "messages": 1200}, {"name": "down"}, {"name": "log", "messages": 9, "type": "stream"}]
+    rows = [{"name": "orders"}, {"name": "down"}, {"name": "log", "type": "stream"}]
     asked = []
 
     def ask(_: StackTarget, request: object, _operator: object = None) -> dict[str, Any]:
         asked.append(request)
         if isinstance(request, PurgePointRequest):
             return without_point("there is no service")
-        return purge.summary([purge.planned({"vhost": "/", **row}) for row in rows])
+        orders, *others = (purge.planned({"vhost": "/", **row}) for row in rows)
+        return purge.summary([orders | {"ready": 1200}, *others])
 
     monkeypatch.setattr(StackTarget, "ask", ask)
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))

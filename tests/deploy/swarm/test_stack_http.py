@@ -13,6 +13,7 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.process.programs import Completed
+from rmqcluster.broker.admin.discards import QueueCounter
 from rmqcluster.broker.http import ManagementClient
 from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.deploy import acts
@@ -77,7 +78,8 @@ def ask(management: Management, request: Any, password: str = "the-password ") -
     client = ManagementClient(
         f"127.0.0.1:{management.server_port}", "admin", Secret(password), None, PATIENCE_SECONDS, 2**20
     )
-    with patch.object(requests, "administrator", return_value=client):
+    counter = QueueCounter(lambda _: [None] * sum(row["type"] != "stream" for row in management.queues))
+    with patch.multiple(requests, administrator=lambda _: client, _counter=lambda *_: counter):
         return requests.answer(Mock(), request, requests.NO_OPERATOR)
 
 
@@ -87,14 +89,14 @@ def queue(name: str, kind: str = "quorum", vhost: str = "/fog", **more: Any) -> 
 
 def test_every_queue_is_purged(management: Management) -> None:
     """Classic and quorum queues of all vhosts, whatever their names hold."""
-    management.queues = [queue("a", messages_ready=3), queue("b/c d", "classic", vhost="/")]
+    management.queues = [queue("a"), queue("b/c d", "classic", vhost="/")]
 
     answer = ask(management, PurgeRequest())
 
     assert answer["is_complete"]
     assert management.purged == ["/fog a", "/ b/c d"]
     assert answer["text"].splitlines() == [
-        *("/fog a: purged (3 ready)", "/ b/c d: purged (unknown ready)", "2 of 2 queues purged")
+        *("/fog a: purged (unknown ready)", "/ b/c d: purged (unknown ready)", "2 of 2 queues purged")
     ]
 
 

@@ -38,14 +38,14 @@ count(Name, TimeoutMs) ->
 count(rabbit_classic_queue, Queue, _) ->
     [{messages, All}, {messages_ready, Ready}, {message_bytes_ready, Bytes}, {consumers, Consumers}] =
         rabbit_amqqueue:info(Queue, [messages, messages_ready, message_bytes_ready, consumers]),
-    #{messages => All, limited => Ready, size_bytes => Bytes, consumers => Consumers};
+    #{messages => All, ready => Ready, limited => Ready, size_bytes => Bytes, consumers => Consumers};
 count(rabbit_quorum_queue, Queue, TimeoutMs) ->
     #{num_messages := All, num_ready_messages := Ready, num_checked_out := Held, num_consumers := Consumers,
       enqueue_message_bytes := Bytes} = Overview = confirmed_overview(Queue, TimeoutMs),
     DeadLetters = sum([num_discarded, num_discard_checked_out], Overview),
     Delayed = sum([num_delayed_messages], Overview),
     #{messages => All, limited => Ready + Delayed + DeadLetters, consumers => Consumers, dead_letters => DeadLetters,
-      size_bytes => Bytes + sum([discard_message_bytes, discard_checkout_message_bytes], Overview),
+      ready => Ready, size_bytes => Bytes + sum([discard_message_bytes, discard_checkout_message_bytes], Overview),
       delivered => Held + Delayed + maps:get(num_ready_messages_return, Overview, Ready)};
 count(rabbit_stream_queue, Queue, TimeoutMs) ->
     Writer = node(amqqueue:get_pid(Queue)),
