@@ -2,15 +2,16 @@
 
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 
-from rmqcluster.backups.deciding.point_requests import PATIENCE_SECONDS, PointWait
+from rmqcluster.backups.deciding.point_requests import PATIENCE_SECONDS, CopyWait, PointWait
 from rmqcluster.base.commands import UP, Command
 from rmqcluster.base.retry import Retry
 from rmqcluster.broker.http import ManagementClient, api_path
 from rmqcluster.cluster.core.points import POINTS_PARAMETER, REQUEST_PARAMETER, PointAnswer, PointsRecord
 from rmqcluster.cluster.status.backups import obstacle_words
 from rmqcluster.cluster.store import codec, fields
-from rmqcluster.errors import BrokerUnavailable, CommandFailed
+from rmqcluster.errors import BrokerUnavailable, CommandFailed, RmqclusterError
 
 POLL_SECONDS = 0.25
 
@@ -24,8 +25,8 @@ def require_service(admin: ManagementClient) -> None:
     _serving(_read(admin)[1])
 
 
-def make_point(admin: ManagementClient, waiting: Callable[[int], None]) -> PointAnswer:
-    """Return the answer about a point that has begun after this call, and has arrived at its destination.
+def make_point(admin: ManagementClient, waiting: Callable[[int], None]) -> tuple[PointAnswer, PointsRecord]:
+    """Return the answer about a point that has begun after this call and reached its destination, and the record then.
 
     `waiting` is called between two looks, with the number of messages that the service has read for its present point.
     Raises NoPoint if the attempt fails, or the service stops making progress, and other errors if the brokers fail.
@@ -48,7 +49,25 @@ def make_point(admin: ManagementClient, waiting: Callable[[int], None]) -> Point
         raise NoPoint(f"the backup service has made no progress for {PATIENCE_SECONDS:g} s. See: {Command('status')}")
     if answer.obstacle is not None:
         raise NoPoint(obstacle_words(answer.obstacle))
-    return answer
+    return answer, wait.record
+
+
+def await_copy(admin: ManagementClient, number: int, before: PointsRecord, waiting: Callable[[int], None]) -> bool:
+    """Wait while copies advance, and tell whether a second host has reported this point or a later one.
+
+    `waiting` is called as in `make_point`, with no messages.
+    """
+    wait = CopyWait(number, before)
+
+    def look() -> bool:
+        record = None
+        with suppress(RmqclusterError):  # The point has been made all the same.
+            record = _read(admin)[1]
+        if not (is_copied := wait.look(record)):
+            waiting(0)
+        return is_copied
+
+    return Retry(PATIENCE_SECONDS, POLL_SECONDS, has_advanced=lambda: wait.has_advanced).until(look)
 
 
 def _serving(record: PointsRecord | None) -> PointsRecord:

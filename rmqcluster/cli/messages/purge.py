@@ -71,8 +71,9 @@ def purge(
 
 def _saved(target: ClusterTarget, request: PurgePointRequest | None, said: Collection[object] = ()) -> Answer:
     """Send the request, and print its answer without the warnings that were `said`. None stands for `--no-point`."""
+    operator = LocalOperator(_waiting(), say=warn)
     try:
-        answer = target.ask(request, LocalOperator(_waiting())) if request else without_point("--no-point was given")
+        answer = target.ask(request, operator) if request else without_point("--no-point was given")
     except ConfigurationError as error:  # The members' release may not know the request.
         answer = without_point(error)
     if answer["is_due"]:

@@ -5,6 +5,7 @@ This module also names the environment variables that tell a command which clust
 """
 
 import re
+from collections.abc import Iterable
 from enum import Enum, auto
 
 _SWARM_ID = re.compile(r"[a-z0-9]{25}")
@@ -80,3 +81,9 @@ def own_address(node: str, announced: str | None) -> str | None:
     """
     port = (announced or "").rpartition(":")[2]
     return f"{node.partition('@')[2]}:{port}" if port.isascii() and port.isdecimal() else None
+
+
+def are_on_several_hosts(announced_hosts: Iterable[str | None]) -> bool:
+    """Tell whether members that announce these hosts are known to be on more than one."""
+    hosts = list(filter(None, announced_hosts))
+    return not all(is_same_host(hosts[0], host) for host in hosts)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import CONVERT, STATUS, UP, Advice, Command
 from rmqcluster.base.steps import steps
-from rmqcluster.cluster.core.hosts import is_same_host
+from rmqcluster.cluster.core.hosts import are_on_several_hosts
 from rmqcluster.cluster.core.points import RENEW_SECONDS, Gap, GapKind, Obstacle, ObstacleKind, PointsRecord
 from rmqcluster.cluster.core.risks import DAY_SECONDS, WEEK_DAYS, BackupFacts, Risk, RiskKind
 from rmqcluster.cluster.status.format import duration
@@ -266,8 +266,7 @@ def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk
     if since is None or not reading.is_uncopied(record):
         return None
     announced = picture.sources.store.announcements.values() if picture.sources.store else ()
-    hosts = [said.host for said in announced if said.host]
-    if all(is_same_host(hosts[0], host) for host in hosts):
+    if not are_on_several_hosts(said.host for said in announced):
         return None
     advice = Advice(
         "let the backup service run on a second host that has room, and that reaches this one's port 15689 "

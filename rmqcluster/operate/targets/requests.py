@@ -8,6 +8,7 @@ releases run this module by its name, so the name has to stay.
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
+from functools import partial
 from typing import Any
 
 from rmqcluster import __version__
@@ -29,12 +30,13 @@ from rmqcluster.broker.admin import purge
 from rmqcluster.broker.admin.discards import QueueCounter
 from rmqcluster.broker.definitions import live
 from rmqcluster.broker.http import ManagementClient
+from rmqcluster.cluster.core.hosts import are_on_several_hosts
 from rmqcluster.deploy import remote
 from rmqcluster.deploy.relocation import handover
 from rmqcluster.deploy.relocation.transfer import MoveRequest
 from rmqcluster.deploy.swarm import draining_tasks
 from rmqcluster.deploy.swarm.draining_tasks import DrainingTasksRequest
-from rmqcluster.errors import BrokerUnavailable, ConfigurationError
+from rmqcluster.errors import BrokerUnavailable, ConfigurationError, RmqclusterError
 from rmqcluster.operate import command_reports, contents, framing, purge_point
 from rmqcluster.operate.command_reports import CommandReport
 from rmqcluster.operate.messages import requests as messages
@@ -130,7 +132,18 @@ def _counter(session: Session, admin: ManagementClient) -> QueueCounter:
 def _purge_point(session: Session, request: PurgePointRequest, operator: Operator) -> Answer:
     admin = administrator(session)
     entries = purge.plan(admin, request.queues, request.vhost)
-    return purge_point.protect(admin, entries, operator.progress, only_plan=request.only_plan)
+    is_spread = partial(_is_spread, session)
+    return purge_point.protect(
+        admin, entries, operator.progress, only_plan=request.only_plan, is_spread=is_spread, say=operator.note
+    )
+
+
+def _is_spread(session: Session) -> bool:
+    """Tell whether the members are known to be on several hosts. A purge does not need Redis."""
+    try:
+        return are_on_several_hosts(said.host for said in session.store.snapshot().announcements.values())
+    except RmqclusterError:
+        return False
 
 
 def _rehearsal(session: Session, request: RehearsalRequest, operator: Operator) -> Answer:

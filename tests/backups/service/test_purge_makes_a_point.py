@@ -10,17 +10,26 @@ from urllib.parse import unquote
 import pytest
 
 from rmqcluster.backups import point_now
-from rmqcluster.backups.deciding.point_requests import LACKING_MAX, PATIENCE_SECONDS, PointWait
+from rmqcluster.backups.deciding.point_requests import LACKING_MAX, PATIENCE_SECONDS, CopyWait, PointWait
+from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.base.retry import Retry
 from rmqcluster.cli import main
-from rmqcluster.cluster.core.points import POINTS_PARAMETER, REQUEST_PARAMETER, LastPoint, PointAnswer, PointsRecord
+from rmqcluster.cluster.core.points import (
+    POINTS_PARAMETER,
+    REQUEST_PARAMETER,
+    LastPoint,
+    PointAnswer,
+    PointCopy,
+    PointsRecord,
+)
 from rmqcluster.cluster.store import codec
 from rmqcluster.destinations.directory_storage import DirectoryStorage
 from rmqcluster.destinations.storage import StorageFailed
-from rmqcluster.errors import ConfigurationError
+from rmqcluster.errors import ConfigurationError, StoreUnavailable
 from rmqcluster.operate.targets import requests
 from rmqcluster.operate.targets.local import HostsTarget
+from tests.backups.service.hosts_rig import Hosts
 from tests.backups.service.rig import World
 
 RECORD = PointsRecord("a", "i1", 60, 0, 0, LastPoint(1, 0, "a", is_local=True), read_messages=0)
@@ -32,7 +41,13 @@ class Api:
     def __init__(self, world):
         self.world = world
         self.classic = []
+        self.member_hosts = ""  # as Redis has them, which is away without any
         self.purged = {}  # for each queue, how many messages the newest point had at that moment
+
+    def snapshot(self):
+        if not self.member_hosts:
+            raise StoreUnavailable("Redis does not answer")
+        return SimpleNamespace(announcements={host: SimpleNamespace(host=host) for host in self.member_hosts})
 
     def rows(self, path):
         if path == "/api/global-parameters":
@@ -44,7 +59,7 @@ class Api:
     def send(self, method, path, document=None):
         if method == "PUT":
             self.world.request = document["value"]
-            self.world.due = dict.fromkeys(self.world.due, self.world.now)
+            self.world.due |= {service: self.world.now for service in self.world.due if service._turn.record}
         else:
             self.purged[unquote(path.split("/")[-2])] = sum(point.messages for point in self.world.points[-1:])
 
@@ -59,7 +74,7 @@ def world(tmp_path, monkeypatch):
 @pytest.fixture
 def api(world, monkeypatch):
     made = Api(world)
-    session = SimpleNamespace(brokers={"rabbit@a": made.address}, settings=SimpleNamespace(cookie=None))
+    session = SimpleNamespace(brokers={"rabbit@a": made.address}, settings=SimpleNamespace(cookie=None), store=made)
 
     def ask(_target, request, operator=None):
         is_report = isinstance(request, requests.CommandReport)
@@ -243,3 +258,73 @@ def test_reading_is_progress_and_renewals_or_endless_other_points_are_not():
 
     assert [advances(renewed_at=20), advances(read_messages=5), advances(read_messages=5)] == [False, True, False]
     assert [advances(last=replace(RECORD.last, number=number)) for number in (2, 3, 4)] == [True, True, False]
+
+
+class TestLocalPoints:
+    @pytest.fixture
+    def world(self, tmp_path, monkeypatch):
+        made = Hosts(tmp_path, monkeypatch)
+        made.repository = Repository(DirectoryStorage(tmp_path / "a"), made.settings.key)
+        monkeypatch.setattr(point_now, "Retry", partial(Retry, sleep=made.run, monotonic=lambda: made.now))
+        yield made
+        for host in list(made.running):
+            made.lose(host)
+
+    @pytest.mark.parametrize(("seconds", "member_hosts"), [(95, ""), (1, "ab")], ids=["without Redis", "first copy"])
+    def test_a_second_host_has_the_messages_before_they_are_purged(self, world, api, purge, seconds, member_hosts):
+        api.member_hosts = member_hosts
+        world.boot("a", "b")
+        world.run(seconds)
+        world.queues["orders"] = 7
+
+        done = purge("orders", "--yes")
+
+        assert (done.kinds, world.listed("b")[-1].summary.messages) == ([], 7)
+        assert world.now - seconds < 25
+        world.purge("orders")
+        world.lose("a")
+        world.run(90)
+        assert [point.summary.messages for point in world.listed("b") if point.pin] == [7]
+
+    def test_what_arrives_during_that_wait_is_in_a_point_too(self, world, api, purge, monkeypatch):
+        world.boot("a", "b")
+        world.run(95)
+        monkeypatch.setattr(point_now, "CopyWait", partial(publishing, world))
+
+        assert (purge("orders", "--yes").kinds, api.purged) == ([], {"orders": 9})
+
+    def test_the_wait_for_a_lost_standby_ends_with_a_warning_and_is_left_out_once_that_is_known(self, world, purge):
+        world.boot("a", "b")
+        world.run(95)
+        world.lose("b")
+
+        refused = purge("orders", typed="y\nn\n")
+        assert (refused.code, "is only on host a" in refused.said) == (1, True)
+        assert PATIENCE_SECONDS <= world.now - 95 < PATIENCE_SECONDS + 5
+        world.run(200)
+        began = world.now
+        assert (purge("orders", "--yes").kinds, world.now - began < 2) == (["one_host"], True)
+
+    @pytest.mark.parametrize(("member_hosts", "kinds"), [("a", []), ("ab", ["one_host"])])
+    def test_without_a_standby_only_a_cluster_on_several_hosts_is_warned(self, world, api, purge, member_hosts, kinds):
+        api.member_hosts = member_hosts
+        world.boot("a")
+        world.run(5)
+
+        assert (purge("orders", "--yes").kinds, world.now > 7) == (kinds, bool(kinds))
+
+
+def publishing(world, *arguments):
+    world.queues["orders"] = 9
+    return CopyWait(*arguments)
+
+
+def test_copies_of_earlier_points_are_progress_and_one_of_another_series_is_no_copy():
+    def look(number, at=0):
+        record = replace(RECORD, last=replace(RECORD.last, number=5), copy=PointCopy("b", number, at))
+        return wait.look(record), wait.has_advanced
+
+    wait = CopyWait(5, RECORD)
+
+    assert [look(3), look(3), look(4)] == [(False, True), (False, False), (False, True)]
+    assert [look(5, at=1), look(9), look(5)] == [(False, False), (False, False), (True, False)]
