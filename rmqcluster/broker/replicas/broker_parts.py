@@ -20,7 +20,8 @@ CALL_SECONDS = 5.0
 REBUILD_SECONDS = 120.0
 SETTLE_SECONDS = 40.0
 FOLLOW_SECONDS = 30.0  # to check all segments of a stream for a gap
-VERIFY_SECONDS = 150.0  # to read all files of a replica; an operation without progress ends after five minutes
+VERIFY_STEP_SECONDS = 30.0  # After reading a replica's files for so long, a broker says how far it has come.
+VERIFY_SECONDS = 150.0  # how long it may take to say so
 TOOL_SECONDS = 20.0  # what the command-line tool that evaluates an expression may add to its time
 
 
@@ -77,12 +78,13 @@ def is_unbroken(nodes: Iterable[str], vhost: str, stream: str) -> str:
     return _IS_UNBROKEN.call(nodes, vhost, stream)
 
 
-def verify(nodes: Iterable[str], replica: DownPart) -> str:
-    """Return the expression that verifies the checksums of these brokers' replicas of the same queue or stream.
+def verify(places: Mapping[str, object], replica: DownPart) -> str:
+    """Return the expression that goes on to verify the checksums of some brokers' replicas of this queue or stream.
 
-    Each that is sound answers true. One that is not is reported as altered from then on.
+    `places` has each one's last answer, or None to begin. One that is sound to its end answers true, and one that has
+    more to read answers with a list. One that is damaged is reported as altered from then on.
     """
-    return _VERIFY.call(nodes, replica.kind, replica.vhost, replica.name, round(1000 * VERIFY_SECONDS))
+    return _VERIFY.call(places, replica.kind, replica.vhost, replica.name, places, round(1000 * VERIFY_STEP_SECONDS))
 
 
 def parse_down(by_node: Mapping[str, Any]) -> tuple[DownPart, ...]:

@@ -72,28 +72,31 @@ class PartRepairs:
             raise CommandFailed(f"{replica.label} was left as it is: there is no other replica")
         if replica.kind is PartKind.STREAM:
             expression = broker_parts.is_unbroken(others, replica.vhost, replica.name)
-            self._require_all(replica, others, expression, broker_parts.FOLLOW_SECONDS, "have a gap")
+            answers = self._answers(expression, broker_parts.FOLLOW_SECONDS)
+            _refuse_if_any(replica, [node for node in others if answers.get(node) is not True], "have a gap")
         if replica.state is PartState.ALTERED:
-            expression = broker_parts.verify(others, replica)
-            self._require_all(replica, others, expression, broker_parts.VERIFY_SECONDS, "be damaged")
-            # That may have taken minutes.
+            self._verify(replica, others)
+
+    def _verify(self, replica: DownPart, others: list[str]) -> None:
+        """Raise CommandFailed unless the `others` pass their checksums. It goes on while each of them gets further."""
+        places: dict[str, object] = dict.fromkeys(others)
+        while places:
+            answers = self._answers(broker_parts.verify(places, replica), broker_parts.VERIFY_SECONDS)
+            unfinished = {node: answers.get(node) for node in places if answers.get(node) is not True}
+            stuck = [node for node, place in unfinished.items() if not isinstance(place, list) or place == places[node]]
+            _refuse_if_any(replica, stuck, "be damaged")
+            places = unfinished
+            # Looking after each step also frees the cluster for another operation as soon as a replica fails.
             if not damaged_replicas.is_replaceable(replica.label, self._inspect()):
                 raise CommandFailed(f"{replica.label} was left as it is: the other replicas have changed meanwhile")
 
-    def _require_all(self, replica: DownPart, others: list[str], expression: str, seconds: float, fault: str) -> None:
-        """Raise CommandFailed, which names the `fault`, unless each of the `others` answers true."""
-        by_node = self._tools.eval_json(expression, deadline_seconds=seconds + broker_parts.TOOL_SECONDS)
-        if doubtful_nodes := tuple(
-            node for node in others if not isinstance(by_node, dict) or by_node.get(node) is not True
-        ):
-            raise CommandFailed(
-                f"{replica.label} was left as it is: the copy on {listed(doubtful_nodes)} may {fault} too"
-            )
-
     def _answer_of(self, node: str, expression: str, seconds: float) -> object:
         """Evaluate an expression that answers by node, and return this node's answer, or None if it gave none."""
+        return self._answers(expression, seconds).get(node)
+
+    def _answers(self, expression: str, seconds: float) -> dict[str, object]:
         by_node = self._tools.eval_json(expression, deadline_seconds=seconds + broker_parts.TOOL_SECONDS)
-        return by_node.get(node) if isinstance(by_node, dict) else None
+        return by_node if isinstance(by_node, dict) else {}
 
     def _check_started(self, parts: Sequence[DownPart]) -> None:
         """Wait a moment, and raise CommandFailed unless an inspection shows these parts running or starting."""
@@ -107,3 +110,10 @@ class PartRepairs:
             part.label for part in parts if part.label in down_labels or part.node not in inspected_nodes
         ):
             raise CommandFailed(f"not seen to run after the repair: {listed(failed_labels)}")
+
+
+def _refuse_if_any(replica: DownPart, doubtful_nodes: list[str], fault: str) -> None:
+    """Raise CommandFailed, which names the `fault`, if any node's replica may have it too."""
+    if doubtful_nodes:
+        nodes = listed(tuple(doubtful_nodes))
+        raise CommandFailed(f"{replica.label} was left as it is: the copy on {nodes} may {fault} too")

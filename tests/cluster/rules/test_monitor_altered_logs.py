@@ -73,4 +73,24 @@ def test_nothing_is_changed_unless_the_others_pass_their_checksums_and_are_still
     with pytest.raises(CommandFailed, match=words):
         PartRepairs(tools, A, lambda: afterwards.queues).rebuild_replica(ALTERED)
 
-    assert evaluated == [broker_parts.verify([A, B], ALTERED)]
+    assert evaluated == [broker_parts.verify({A: None, B: None}, ALTERED)]
+
+
+def verifying(answers, evaluated):
+    tools = SimpleNamespace(eval_json=lambda expression, **_: evaluated.append(expression) or answers.pop(0))
+    return PartRepairs(tools, A, lambda: with_queue().queues)
+
+
+def test_verifying_goes_on_for_as_long_as_it_gets_further():
+    places = [{B: ["1.segment", position]} for position in range(100)]
+    answers, evaluated = [{A: True} | places[0], *places[1:], {B: True}, {C: {"error": "it was begun"}}], []
+
+    with pytest.raises(CommandFailed, match="it was begun"):
+        verifying(answers, evaluated).rebuild_replica(ALTERED)
+
+    assert evaluated[1:] == [*(broker_parts.verify(place, ALTERED) for place in places), broker_parts.rebuild(ALTERED)]
+
+
+def test_verifying_ends_when_it_gets_no_further():
+    with pytest.raises(CommandFailed, match=f"{B} may be damaged too"):
+        verifying([{A: True, B: ["1.segment", 5]}, {B: ["1.segment", 5]}], []).rebuild_replica(ALTERED)

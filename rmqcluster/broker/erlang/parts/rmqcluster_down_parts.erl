@@ -130,7 +130,7 @@ altered(Kind, [VHost, Name], Unit, Position) ->
 streams() ->
     Marks = lists:concat(["*/{", damage_mark(), ",", rmqcluster_altered:stream_mark(), "}"]),
     [Part || {ok, Directory} <- [application:get_env(osiris, data_dir)],
-        filelib:wildcard(Marks, unicode:characters_to_list(Directory)) =/= [],
+        rmqcluster_altered:unwritten() =/= [] orelse filelib:wildcard(Marks, unicode:characters_to_list(Directory)) =/= [],
         Queue <- rmqcluster_queue_records:of_type(rabbit_stream_queue),
         [Part | _] <- [[Found || [Found] <- [catch altered_stream(Queue), catch stream_damage(Queue)]]]].
 

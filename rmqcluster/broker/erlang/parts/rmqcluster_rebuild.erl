@@ -5,7 +5,7 @@
 
 adding_ms() -> 10000.
 stream_seconds() -> 60.
-handover_seconds() -> 10.
+handover_seconds() -> 5.  % for each heir
 poll_ms() -> 250.
 
 %% Kind is that of the part. Returns #{kept => Directory | null}, where the old files are, or #{error => Text}.
@@ -24,7 +24,10 @@ replace(<<"stream">>, VHost, Name) -> replace_in_stream(VHost, Name).
 step_down(VHost, Name) ->
     Queue = rmqcluster_queue_records:fetch(VHost, Name),
     RaName = rmqcluster_ra:name(Queue),
-    [Heir | _] = rmqcluster_queue_records:replica_nodes(Queue) -- [node()],
+    Heirs = rmqcluster_queue_records:replica_nodes(Queue) -- [node()],
+    lists:any(fun(Heir) -> (catch hand_over(RaName, Heir)) =:= true end, Heirs) orelse error(leader_not_moved).
+
+hand_over(RaName, Heir) ->
     IsLedElsewhere = fun() ->
         case ra:members({RaName, Heir}) of
             {ok, _, {_, Node}} when Node =/= node() -> true;
@@ -66,6 +69,7 @@ replace_in_stream(VHost, Name) ->
     Kept = keep_files(Id),
     ok = rabbit_stream_queue:delete_replica(VHost, Name, node()),
     await(fun() -> runs_without_me(VHost, Name, Id) end, Until, replica_not_removed),
+    _ = rmqcluster_altered:forget_stream(Id),
     await(fun() -> rabbit_stream_queue:add_replica(VHost, Name, node()) =:= ok end, Until, replica_not_added),
     unicode:characters_to_binary(Kept).
 
