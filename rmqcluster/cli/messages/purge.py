@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection
 from contextlib import nullcontext
 from dataclasses import replace
+from functools import cache
 from itertools import count
 
 import click
@@ -44,7 +45,7 @@ def purge(
     if not (is_all or queues or vhost is not None or options.only_plan):
         raise click.UsageError("nothing was purged. Name the queues or a --vhost, or give --all for every queue")
     request = None if no_point else PurgePointRequest(options.only_plan, queues, vhost)
-    operator = LocalOperator(lambda _: None, say=changes(warn))
+    operator = LocalOperator(lambda _: None, say=cache(warn))  # The plan and the purge may have the same note.
     saved = None
     if not (options.only_plan or options.yes):
         planned = target.ask(PurgeRequest(True, queues, vhost), operator)
