@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection
 from contextlib import nullcontext
 from dataclasses import replace
+from functools import cache
 from itertools import count
 
 import click
@@ -44,9 +45,10 @@ def purge(
     if not (is_all or queues or vhost is not None or options.only_plan):
         raise click.UsageError("nothing was purged. Name the queues or a --vhost, or give --all for every queue")
     request = None if no_point else PurgePointRequest(options.only_plan, queues, vhost)
+    operator = LocalOperator(lambda _: None, say=cache(warn))  # The plan and the purge may have the same note.
     saved = None
     if not (options.only_plan or options.yes):
-        planned = target.ask(PurgeRequest(True, queues, vhost))
+        planned = target.ask(PurgeRequest(True, queues, vhost), operator)
         say(planned["text"], err=True)
         saved = _saved(target, request and replace(request, only_plan=True))
         confirm(Question(f"This deletes {extent(planned['queues'])}. Continue?"), options)
@@ -56,7 +58,7 @@ def purge(
         if not options.only_plan and any(warning not in accepted for warning in saved["warnings"]):
             confirm(Question("Nothing is purged yet. Purge all the same?"), options)
     with ended_in_order(), nullcontext() if options.only_plan else recorded():
-        answer = target.ask(PurgeRequest(options.only_plan, queues, vhost))
+        answer = target.ask(PurgeRequest(options.only_plan, queues, vhost), operator)
     if options.only_plan:
         outcome = "planned"
     elif answer["is_complete"]:
@@ -70,8 +72,9 @@ def purge(
 
 def _saved(target: ClusterTarget, request: PurgePointRequest | None, said: Collection[object] = ()) -> Answer:
     """Send the request, and print its answer without the warnings that were `said`. None stands for `--no-point`."""
+    operator = LocalOperator(_waiting(), say=warn)
     try:
-        answer = target.ask(request, LocalOperator(_waiting())) if request else without_point("--no-point was given")
+        answer = target.ask(request, operator) if request else without_point("--no-point was given")
     except ConfigurationError as error:  # The members' release may not know the request.
         answer = without_point(error)
     if answer["is_due"]:

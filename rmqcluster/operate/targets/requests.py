@@ -8,10 +8,11 @@ releases run this module by its name, so the name has to stay.
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, fields
+from functools import partial
 from typing import Any
 
 from rmqcluster import __version__
-from rmqcluster.access.broker_choice import administrator
+from rmqcluster.access.broker_choice import administrator, evaluator, members_cookie
 from rmqcluster.access.operator_side import Operator
 from rmqcluster.access.session import Session
 from rmqcluster.backups.reading import brokers
@@ -26,12 +27,16 @@ from rmqcluster.base.process.streams import Piped
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
 from rmqcluster.broker.admin import purge
+from rmqcluster.broker.admin.discards import QueueCounter
+from rmqcluster.broker.definitions import live
+from rmqcluster.broker.http import ManagementClient
+from rmqcluster.cluster.core.hosts import are_on_several_hosts
 from rmqcluster.deploy import remote
 from rmqcluster.deploy.relocation import handover
 from rmqcluster.deploy.relocation.transfer import MoveRequest
 from rmqcluster.deploy.swarm import draining_tasks
 from rmqcluster.deploy.swarm.draining_tasks import DrainingTasksRequest
-from rmqcluster.errors import BrokerUnavailable, ConfigurationError
+from rmqcluster.errors import BrokerUnavailable, ConfigurationError, RmqclusterError
 from rmqcluster.operate import command_reports, contents, framing, purge_point
 from rmqcluster.operate.command_reports import CommandReport
 from rmqcluster.operate.messages import requests as messages
@@ -98,11 +103,15 @@ def _move(_session: Session, request: MoveRequest, operator: Operator) -> Answer
 
 def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answer:
     admin = administrator(session)
+
+    def plan() -> list[purge.Entry]:
+        return purge.counted(purge.plan(admin, request.queues, request.vhost), _counter(session, admin), operator.note)
+
     if request.only_plan:
-        return purge.summary(purge.plan(admin, request.queues, request.vhost))
+        return purge.summary(plan())
     entries = []
     try:
-        for entry in purge.purge(admin, request.queues, request.vhost):
+        for entry in purge.purge(admin, plan()):
             entries.append(entry)
             operator.progress(0)  # In a stack, this raises after a Ctrl-C, which spares the remaining queues.
     except BrokerUnavailable as error:
@@ -110,10 +119,31 @@ def _purge(session: Session, request: PurgeRequest, operator: Operator) -> Answe
     return purge.summary(entries)
 
 
+def _counter(session: Session, admin: ManagementClient) -> QueueCounter:
+    """Return a counter that asks through the broker of `admin`, which has just answered."""
+
+    def evaluate(expression: str) -> Any:
+        node = next(node for node, address in session.brokers.items() if address == admin.address)
+        return evaluator(session, members_cookie(session), repeatable=True)(node, expression, live.SECONDS)
+
+    return QueueCounter(evaluate)
+
+
 def _purge_point(session: Session, request: PurgePointRequest, operator: Operator) -> Answer:
     admin = administrator(session)
     entries = purge.plan(admin, request.queues, request.vhost)
-    return purge_point.protect(admin, entries, operator.progress, only_plan=request.only_plan)
+    is_spread = partial(_is_spread, session)
+    return purge_point.protect(
+        admin, entries, operator.progress, only_plan=request.only_plan, is_spread=is_spread, say=operator.note
+    )
+
+
+def _is_spread(session: Session) -> bool:
+    """Tell whether the members are known to be on several hosts. A purge does not need Redis."""
+    try:
+        return are_on_several_hosts(said.host for said in session.store.snapshot().announcements.values())
+    except RmqclusterError:
+        return False
 
 
 def _rehearsal(session: Session, request: RehearsalRequest, operator: Operator) -> Answer:
