@@ -68,7 +68,7 @@ class InstanceTurn:
         if earlier is not None:
             own = self._own
             if self._seen is not None:  # Its clock may have been ahead, and it has been silent since then.
-                earlier = earlier.no_later_than(self._unix_seconds() - (self._monotonic() - self._seen[1]))
+                earlier = earlier.renewed_between(0, self._unix_seconds() - (self._monotonic() - self._seen[1]))
             record = replace(earlier, host=own.host, instance=own.instance, every_seconds=own.every_seconds)
             record = replace(record, is_yielding=False)
             if earlier.host != own.host:  # The copy may be on this host, or may lack what this one has.
@@ -102,7 +102,7 @@ class InstanceTurn:
 
     def _write(self, expected: str, record: PointsRecord, swap: Swap) -> None:
         now = round(self._unix_seconds(), 3)
-        record = replace(record.no_later_than(now), renewed_at=now)
+        record = replace(record.renewed_between(0, now), renewed_at=now)
         current = swap(expected, record)
         self._is_starting = False
         self._seen = None

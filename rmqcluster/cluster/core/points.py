@@ -145,10 +145,11 @@ class PointsRecord:
             since = max(since, min(now, record.copy.at + self.every_seconds))
         return replace(record, uncopied_since=since)
 
-    def no_later_than(self, moment: float) -> "PointsRecord":
-        """Return a record that was renewed by this time. If its clock was ahead, all of its times are set back."""
+    def renewed_between(self, earliest: float, latest: float) -> "PointsRecord":
+        """Return a record that was renewed between these times. If its clock says otherwise, all of its times move."""
+        moment = min(max(self.renewed_at, earliest), latest)
         ahead = self.renewed_at - moment
-        if ahead <= 0:
+        if not ahead:
             return self
 
         def corrected(at: float | None) -> float | None:

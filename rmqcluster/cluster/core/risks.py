@@ -54,13 +54,27 @@ class BackupFacts:
     overdue_hours: int = 0  # the age at which a backup is overdue; 0 means never
     gap: Gap | None = None  # the classic queues' messages that the last manual backup lacks
     failure: str = ""  # why the last unattended manual backup has failed; "" unless it has
-    unchanged_seconds: float = 0  # for how long the lease holder has found `points` not to be renewed
+    # The service's clock may be wrong, so the lease holder measures these by its own.
+    unchanged_seconds: float = 0  # for how long it has found `points` not to be renewed
+    renewed_within_seconds: float | None = None  # how long ago that was renewed at most; None if it saw no renewal
+    last_known_seconds: float = 0  # for how long it has known of the newest point
 
     def following(self, earlier: "BackupFacts | None", seconds: float) -> "BackupFacts":
         """Return these facts as they are announced, given those that were read so many seconds before."""
-        if earlier and earlier.points and self.points and earlier.points.renewed_at == self.points.renewed_at:
-            return replace(self, unchanged_seconds=round(earlier.unchanged_seconds + seconds, 1))
-        return self
+        if not (earlier and earlier.points and self.points):
+            return self
+        old, new = earlier.points.last, self.points.last
+        # A correction only sets a point's time back. A later time is that of another point, in a volume that was wiped.
+        is_same_point = old and new and old.number == new.number and new.at <= old.at
+        facts = replace(self, last_known_seconds=round(earlier.last_known_seconds + seconds, 1) if is_same_point else 0)
+        if earlier.points.renewed_at != self.points.renewed_at:
+            return replace(facts, renewed_within_seconds=round(seconds, 1))
+        within = earlier.renewed_within_seconds
+        return replace(
+            facts,
+            unchanged_seconds=round(earlier.unchanged_seconds + seconds, 1),
+            renewed_within_seconds=None if within is None else round(within + seconds, 1),
+        )
 
     @property
     def newest_at(self) -> float | None:

@@ -64,6 +64,12 @@ class _Reading:
     now: float
     read_at: float
 
+    @property
+    def last_at(self) -> float | None:
+        """The time of the newest point. The record overstates it if that was written late, or by another clock."""
+        last = self.facts.points and self.facts.points.last
+        return min(last.at, self.now - self.facts.last_known_seconds) if last else None
+
     def age(self, at: float | None) -> float | None:
         return None if at is None else round(max(0.0, self.now - at), 1)
 
@@ -82,8 +88,8 @@ def _reading(picture: Picture) -> _Reading | None:
         return None
     now = store.written[holder.node]
     facts, read_at = holder.backups, now - (holder.inspected_seconds or 0)
-    # The service's clock may be ahead. The lease holder knows by its own since when the record has been the same.
-    points = facts.points and facts.points.no_later_than(now - facts.unchanged_seconds)
+    earliest = 0 if facts.renewed_within_seconds is None else read_at - facts.renewed_within_seconds
+    points = facts.points and facts.points.renewed_between(earliest, now - facts.unchanged_seconds)
     return _Reading(replace(facts, points=points), now, read_at)
 
 
@@ -122,10 +128,10 @@ def described(picture: Picture) -> BackupStatus | None:
     facts = reading.facts
     record = facts.points
     point = None
-    if record and (last := record.last):
+    if record and (last := record.last) and (at := reading.last_at) is not None:
         gaps = tuple(PointGap(gap.kind, gap.queues, gap.messages, gap_words(gap)) for gap in last.gaps)
         also_on = record.copy.host if record.copy and record.is_last_copied else None
-        point = PointStatus(last.number, last.at, reading.age(last.at) or 0.0, last.place, last.is_local, gaps, also_on)
+        point = PointStatus(last.number, at, reading.age(at) or 0.0, last.place, last.is_local, gaps, also_on)
     return BackupStatus(
         _summary(reading, point),
         age_seconds=reading.age(facts.newest_at),
@@ -222,7 +228,7 @@ def _failed(facts: BackupFacts) -> Risk | None:
 
 
 def _stopped(reading: _Reading, record: PointsRecord) -> Risk | None:
-    last_at = record.last.at if record.last else None
+    last_at = reading.last_at
     if not reading.is_late(record, last_at) and reading.read_at - record.renewed_at <= LATE_SECONDS:
         return None
     seconds = reading.now - (record.since if last_at is None else last_at)

@@ -256,7 +256,12 @@ points = record(
 _backups = record(
     BackupFacts,
     {number: "overdue_hours"},
-    {seconds: "at messages_at unchanged_seconds", points: "points", _gap: "gap", remark: "failure"},
+    {
+        seconds: "at messages_at unchanged_seconds renewed_within_seconds last_known_seconds",
+        points: "points",
+        _gap: "gap",
+        remark: "failure",
+    },
 )
 _ANNOUNCEMENT = record(
     _build_announcement,

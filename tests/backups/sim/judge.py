@@ -294,3 +294,6 @@ def check_alive(world: World, since_seconds: float) -> None:
     require(
         last and last.seconds > since_seconds, "RP1", f"no point is made: {world.status()[0].text}, {world.status()[1]}"
     )
+    # That warning hides those of gaps, damage and missing copies.
+    stopped = world.status()[1].get(RiskKind.POINTS)
+    require(last.cluster != "shop" or not stopped, "RP12", f"points come, but it says: {stopped}")

@@ -62,7 +62,7 @@ PLANTS = {
     "missing packs are overlooked": Plant(
         Repository.incomplete, "not pack_lists[number].items() <= sizes.items()", "False"
     ),
-    "the service's clock is believed": Plant(BackupFacts.following, "earlier.unchanged_seconds + seconds", "0"),
+    "the service's clock is believed": Plant(BackupFacts.following, "if not (earlier", "if True or not (earlier"),
     "an unknown number is 0": Plant(rules.queue_gaps, "len(omitted) - len(counts)", "0"),
     "messages in motion are dropped": Plant(QueueReading._quorum, 'tuple(self._parts["in_motion"])', "()"),
     "an earlier request's point counts": Plant(

@@ -404,3 +404,34 @@ def test_a_classic_queue_that_does_not_answer_has_an_unknown_number_of_messages(
     begin(world, 1)
 
     assert "it lacks an unknown number of messages of 1 classic queue" in world.status()[0].text
+
+
+def test_a_service_whose_clock_is_behind_is_missed_only_once_it_has_died(world):
+    world.skews["a"] = -40_000
+    begin(world, 20)
+    world.run(10 * MINUTE)
+    assert (world.status()[0].last_point.age_seconds < 2, world.status()[1]) == (True, {})
+    world.instances[0].kill()
+    world.run(MINUTE)
+    world.run(9 * MINUTE)
+
+    said, risks = world.status()
+
+    assert 10 * MINUTE <= said.last_point.age_seconds <= 11 * MINUTE
+    assert "has been silent" in risks[RiskKind.POINTS].text
+
+
+def test_a_point_gets_no_younger_when_its_service_returns_with_a_corrected_clock(world):
+    world.skews["a"] = 90_000
+    begin(world, 20)
+    world.instances[0].kill()
+    world.run(60 * MINUTE)
+    world.skews["a"] = 0
+    world.places[SHARE].is_away = True
+    world.start()
+    world.run(1)
+
+    said, risks = world.status()
+
+    assert said.last_point.age_seconds >= 60 * MINUTE
+    assert "the destination fails" in risks[RiskKind.POINTS].text
