@@ -208,7 +208,7 @@ class _Chooser:
                 raise refusal(f"{_what_happened(rescue)}, and no backup has any of its messages")
             why = "no backup that was found has those messages"
             if rescue.second_best:
-                why = "the last backup before that could not save it"
+                why = f"the last backup before that {'could not save it' if rescue.witness else 'may be gone'}"
             raise refusal(
                 f"{_what_happened(rescue)}, and {why}. {self._instead(other, queues)}\n"
                 "Those may have been consumed long ago"

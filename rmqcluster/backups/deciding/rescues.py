@@ -40,6 +40,7 @@ class Candidate:
     argument: str = ""  # what names it after `restore` on a command line
     series: object = None  # Backups with the same one, such as the points of one host, are numbered in their order.
     is_watched: bool = False  # It has asked the brokers for their losses.
+    precedes_hole: bool = False  # The next one of its series is gone.
 
     @classmethod
     def of(cls, at: datetime, cluster_id: str, index: Sequence[SavedQueue] | None, record: LossRecord) -> Self:
@@ -71,7 +72,7 @@ class Rescue:
     backup: Candidate | None  # None if the witness has none of them, or has expired
     loss: PlacedLoss | None  # None if only the counts suggest it
     witness: Candidate | None = None
-    second_best: Candidate | None = None  # the last backup to have read the queue, if the witness could not
+    second_best: Candidate | None = None  # the last backup to have read the queue, if the witness could not or may be gone
 
     @property
     def messages(self) -> int:
@@ -143,7 +144,7 @@ def record_for(
 
 def _witness_record(loss: PlacedLoss, witness: Candidate | None) -> WitnessRecord:
     """A witness without that queue came before all of its log. So once it has expired, it hides no other host's."""
-    if witness is None:
+    if witness is None or witness.precedes_hole:
         return WitnessRecord(None)
     return WitnessRecord(witness.stamp, 0 if _is_without(witness, loss) else _listed_at(witness, loss))
 
@@ -171,7 +172,9 @@ def _rescue(loss: PlacedLoss, backups: Sequence[Candidate], knowing: Sequence[Ca
         return Rescue(queue, loss.at, None, loss)
     # One that could not read the queue has no place in its log. As in `_latest`, its time then decides, but only
     # whether the best backup is offered, or is named in a refusal.
-    if any(other.listed_at is None and (other.stamp or 0) > witness.stamp for other in expired):
+    is_overtaken = any(other.listed_at is None and (other.stamp or 0) > witness.stamp for other in expired)
+    # Unless a record names it as the witness, one that is gone may have been that.
+    if is_overtaken or (witness.precedes_hole and all(each.stamp != witness.stamp for each in written.values())):
         return Rescue(queue, loss.at, None, loss, second_best=witness if witness.count(queue) else None)
     reader = witness if witness.count(queue) is not None else _last_reader(loss, backups, lasts)
     if reader is None or not reader.count(queue) or _is_same_queue(reader, loss) is False:

@@ -74,7 +74,9 @@ def disappearances(
 
 
 def _is_other_incarnation(old: HeldQueue, new: HeldQueue) -> bool:
-    return bool(old.replicas and new.replicas) and set(old.replicas).isdisjoint(new.replicas)
+    # A queue that is declared again during a cut holds on to the ids of both. Only what was saved tells them apart.
+    before, now = (queue.saved.replicas or queue.replicas for queue in (old, new))
+    return bool(before and now) and set(before).isdisjoint(now)
 
 
 def candidates(points: Sequence[PointSummary]) -> list[PointSummary]:

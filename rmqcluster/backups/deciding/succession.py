@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, is_unfinished
-from rmqcluster.backups.model.summary import PointSummary
+from rmqcluster.backups.model.summary import Pin, PointSummary
 from rmqcluster.cluster.core.points import Obstacle, ObstacleKind
 
 
@@ -43,14 +43,17 @@ def continues(inventory: Inventory, cluster_ids: Collection[str]) -> bool:
 
 
 def obstacle(
-    inventory: Inventory, points: Sequence[PointSummary], *, is_local: bool, used_token: str
+    inventory: Inventory, points: Sequence[PointSummary], *, is_local: bool, used_token: str, founder: str = ""
 ) -> Obstacle | None:
-    """Return why this cluster must neither add to these points nor expire them, or None if it may."""
+    """Return why this cluster must neither add to these points nor expire them, or None if it may.
+
+    Where no point can be read, the cluster with the id `founder` counts as the writer.
+    """
     if not inventory.cluster_id:
         return Obstacle(ObstacleKind.BLANK)
     if is_unfinished(inventory):
         return Obstacle(ObstacleKind.RESTORING)
-    writers = [point.cluster_id for point in points]
+    writers = [point.cluster_id for point in points] or ([founder] if founder else [])
     if not writers or writers[-1] in inventory.own_ids:
         return None
     record, taken = inventory.parameter(BACKUP_PARAMETER), takeover(inventory)
@@ -60,3 +63,9 @@ def obstacle(
     if any(cluster_id in writers for cluster_id in replaced):
         return None
     return Obstacle(ObstacleKind.FOREIGN, f"cluster {writers[-1][:8]}")
+
+
+def pins(inventory: Inventory, points: Sequence[PointSummary]) -> list[Pin]:
+    """Return a pin for the last of these points if it is another cluster's, which can no longer pin it after a loss."""
+    foreign = (point for point in points[-1:] if point.cluster_id not in inventory.own_ids)
+    return [Pin(point.number, "before another cluster took over", point.messages) for point in foreign]

@@ -11,7 +11,7 @@ from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 class WitnessRecord(NamedTuple):
     """The last backup before a loss. It is written down, since an older one would look like it once it is gone."""
 
-    stamp: float | None  # its Unix time, which only names it; None if there was no backup
+    stamp: float | None  # its Unix time, which only names it; None if there was none, or it may have been gone
     listed_at: int | None = None  # see `SavedQueue`
 
 

@@ -41,6 +41,7 @@ class PointSummary:
     running_seconds: float = 0  # its time on the clock by which points expire; see `expiry.py`
     pins: tuple[Pin, ...] = ()  # Each point repeats those that still hold, so the newest has them all.
     kept: tuple[int, ...] = ()  # earlier points that have what this one lacks; they stay while it is the newest
+    previous: int | None = None  # the number of the point that it went on from, if it says so
 
     @property
     def at(self) -> datetime:

@@ -100,13 +100,15 @@ class PointMaker:
         before = self._definitions.read(self._access.session, brokers)
         self._require_leave(before.inventory)
         listing = self._writer.repository.listing()
-        self._require_leave(before.inventory, listing.points)
-        if said.last and said.last.place == rules.detail(self._settings.place):
+        last = said.last if said.last and said.last.place == rules.detail(self._settings.place) else None
+        founder = "" if last or self._settings.is_local else listing.founder
+        self._require_leave(before.inventory, listing.points, founder)
+        if last:
             self._require_points(listing)
-            self._writer.expect(said.last.number)
+            self._writer.expect(last.number)
         self._may_expire = True
         estimates = self._estimates(brokers, before.inventory)
-        draft = self._writer.begin(listing)
+        draft = self._writer.begin(listing, before.inventory.cluster_id)
         try:
             contents, held = self._read(brokers, draft, before, listing.points, draft.too_large(estimates), progress)
             known = known_losses(brokers.evaluate)
@@ -114,6 +116,7 @@ class PointMaker:
             record, pins = protection.settle_losses(repository, listing, contents, previous, known or ())
             if known is not None or pins:
                 contents = replace(contents, loss_record=record)
+            pins += succession.pins(contents.inventory, listing.points)
             unsaved = {queue.key for queue in held if queue.saved.omission in rules.UNSAVED}
             kept = protection.kept_points(repository, listing, contents, unsaved)
             confirm_turn()
@@ -129,9 +132,9 @@ class PointMaker:
         """Remove what has expired. Does nothing unless the last `make` has found that the points are this cluster's."""
         return self._writer.expire() if self._may_expire else None
 
-    def _require_leave(self, inventory: Inventory, points: Sequence[PointSummary] = ()) -> None:
-        is_local = self._settings.is_local
-        if obstacle := succession.obstacle(inventory, points, is_local=is_local, used_token=self._used_takeover):
+    def _require_leave(self, inventory: Inventory, points: Sequence[PointSummary] = (), founder: str = "") -> None:
+        is_local, token = self._settings.is_local, self._used_takeover
+        if obstacle := succession.obstacle(inventory, points, is_local=is_local, used_token=token, founder=founder):
             raise Obstructed(obstacle)
 
     def _require_points(self, listing: PointListing) -> None:

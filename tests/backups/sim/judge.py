@@ -160,7 +160,7 @@ def check_choice(
             and outcome.code is not None
         ):
             is_named = f"in the point of {_moment(wanted.stamp)}, type" in outcome.said
-            is_found = _is_undone(cluster, wanted, queue) or (is_named and _has_unplaced_gap(world, wanted, queue))
+            is_found = _is_undone(cluster, wanted, queue) or (is_named and _unplaced_gaps(world, wanted, queue))
             require(is_found, "RP10", f"point {wanted.number} was not found: {outcome.said}")
         return
     earlier_own = any(
@@ -179,7 +179,9 @@ def check_choice(
         require("COULD NOT BE READ" in outcome.said or outcome.code != 0, "RP6", f"no gap is named: {outcome.said}")
         return
     # While a queue does not change, the points of two hosts are as good as each other.
-    lasts = [world.ledger.last_before(loss, among) for among in (None, _traceable(world)) for loss in losses]
+    known_sets = [set(world.ledger.points), _traceable(world)]
+    known_sets += [among - _unplaced_gaps(world, point, queue) for among in known_sets]
+    lasts = [world.ledger.last_before(loss, among) for among in known_sets for loss in losses]
     undone = [last for last in lasts if last and last.entries.get(queue) == entries]
     # The brokers do not report the deletion of a queue that was emptied first.
     if is_exact and all(loss.is_known for loss in losses) and named[1] != "had disappeared":
@@ -190,17 +192,18 @@ def check_choice(
     require(consumed <= announced, "RP10", f"{consumed} consumed messages come back: {outcome.said}")
 
 
-def _has_unplaced_gap(world: World, point: Cut, queue: str) -> bool:
-    """Tell whether another host's point could not read the queue, and a wrong clock puts it on the wrong side of this.
+def _unplaced_gaps(world: World, point: Cut, queue: str) -> set[Cut]:
+    """Return other hosts' points that could not read the queue, and that a wrong clock puts on the wrong side of this.
 
     Such a point has no place in the queue's log, so nothing else orders the two.
     """
-    return any(
-        other.place is not point.place
+    return {
+        other
+        for other in world.ledger.points
+        if other.place is not point.place
         and queue not in other.entries
         and (other.began < point.began) != (other.stamp < point.stamp)
-        for other in world.ledger.points
-    )
+    }
 
 
 def _traceable(world: World) -> set[Cut]:
@@ -261,7 +264,8 @@ def check_kept(world: World) -> None:
     for place in world.places.values():
         own = [point for point in world.ledger.points if point.place is place]
         wanted = [point for point in world.ledger.points[-KEPT_POINTS:] if point in own]
-        if can_know_order(world, world.shop) and len({point.cluster for point in own}) == 1:
+        # A successor keeps only the last point. A loss that is reported late may need the one before.
+        if can_know_order(world, world.shop) and not (world.shop.lag_seconds and len({p.cluster for p in own}) > 1):
             saved = [(saved_before(world, loss), loss.queue) for loss in world.ledger.losses if loss.is_known]
             wanted += [point for point, queue in saved if point in own and not is_saved_again(own, point, queue)]
         for point in wanted:

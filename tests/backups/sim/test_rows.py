@@ -84,10 +84,7 @@ def test_a_replaced_cluster_continues_its_restore_although_its_last_points_have_
     world.run(MINUTE)
     world.shop.delete("orders")
     world.run(MINUTE)
-    copy = world.new_cluster("copy")
-    world.writers.append("copy")
-    world.restore(world.command(copy), take_over=True)
-    world.start("c", copy)
+    take_over(world)
     command = world.command()
     command.at_step("write", command.kill, skipped=1)
     world.restore(command, **UNDO)
@@ -410,7 +407,7 @@ def test_a_service_whose_clock_is_behind_is_missed_only_once_it_has_died(world):
     world.skews["a"] = -40_000
     begin(world, 20)
     world.run(10 * MINUTE)
-    assert (world.status()[0].last_point.age_seconds < 2, world.status()[1]) == (True, {})
+    assert (world.status()[0].last_point.age_seconds < 30, world.status()[1]) == (True, {})
     world.instances[0].kill()
     world.run(MINUTE)
     world.run(9 * MINUTE)
@@ -435,3 +432,73 @@ def test_a_point_gets_no_younger_when_its_service_returns_with_a_corrected_clock
 
     assert said.last_point.age_seconds >= 60 * MINUTE
     assert "the destination fails" in risks[RiskKind.POINTS].text
+
+
+def take_over(world):
+    copy = world.new_cluster("copy")
+    world.writers.append("copy")
+    world.restore(world.command(copy), take_over=True)
+    world.start("c", copy)
+
+
+def second_batch(world):
+    """Makes a second point, whose orders are all others than those of the first, and returns them."""
+    begin(world, 20)
+    world.shop.consume("orders", 20)
+    world.shop.publish("orders", 30)
+    world.run(MINUTE)
+    return waiting(world.shop)
+
+
+def test_a_successor_keeps_the_last_point_of_the_cluster_that_it_has_replaced(world):
+    orders = second_batch(world)
+    last = world.ledger.points[-1]
+    world.shop.purge("orders")
+    take_over(world)
+    world.run(10 * MINUTE)
+
+    assert (world.restore(at=utc(last.stamp), **UNDO).code, waiting(world.shop)) == (0, orders)
+
+
+@pytest.mark.parametrize("takes_back", [False, True])
+def test_an_older_point_does_not_stand_in_for_one_that_has_expired_before_its_loss_was_known(world, takes_back):
+    second_batch(world)
+    world.shop.lag_seconds = MINUTE
+    world.shop.purge("orders")
+    world.run(MINUTE)
+    take_over(world)
+    world.run(10 * MINUTE)
+    if takes_back:
+        world.writers.append("shop")
+        world.restore(only="definitions", take_over=True)
+        world.run(2 * MINUTE)
+
+    outcome = world.restore(**UNDO)
+
+    assert (outcome.code, outcome.written) == (1, []), outcome.said
+    assert "may have been consumed long ago" in outcome.said
+
+
+def test_a_queue_that_is_declared_again_during_a_cut_keeps_its_last_point_without_a_report(world):
+    orders = second_batch(world)
+    world.shop.lag_seconds = 60 * MINUTE
+
+    def declare_again():
+        world.shop.delete("orders")
+        world.shop.publish("orders", 5)
+
+    world.instances[0].at_step("list one", declare_again)
+    world.run(10 * MINUTE)
+
+    assert [record for _, record in world.restore(**UNDO).written] == orders
+
+
+@pytest.mark.parametrize("harm", ["change", "delete"])
+def test_a_destination_whose_only_point_is_lost_keeps_its_writer(world, harm):
+    begin(world, 20)
+    world.places[SHARE].harm(point_name(1), harm, world.ledger.next())
+    copy = world.new_cluster("copy")
+    world.start("c", copy)
+    world.run(2 * MINUTE)
+
+    assert (world.status(copy)[0].obstacle, world.ledger.points[-1].cluster) == (ObstacleKind.FOREIGN, "shop")

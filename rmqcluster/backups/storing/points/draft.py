@@ -107,6 +107,7 @@ class Draft:
             running_seconds=running_seconds,
             pins=expiry.carried_pins(self._newest.pins if self._newest else (), pins, running_seconds),
             kept=tuple(sorted(kept)),
+            previous=self._newest.number if self._newest else None,
         )
         self._upload.publish(PointManifest(summary, stored, self._next_blob), [pack.stored for pack in packs])
         self._upload.queues[stored[QUEUES].sha256] = tuple(contents.queues)

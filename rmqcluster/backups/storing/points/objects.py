@@ -106,14 +106,21 @@ def unsealed(key: BackupKey, data: bytes) -> bytes:
         raise Undecryptable("it is not an object of a repository") from error
 
 
-def label(key: BackupKey) -> bytes:
-    return json.dumps({"rmqcluster_points_format": FORMAT, "key": key.fingerprint}).encode() + b"\n"
+class Label(NamedTuple):
+    format: int
+    fingerprint: str  # of the key
+    cluster_id: str  # "" if unknown
 
 
-def parse_label(data: bytes) -> tuple[int, str] | None:
-    """Return the format and the key's fingerprint, or None if the label is damaged."""
+def label(key: BackupKey, cluster_id: str = "") -> bytes:
+    fields = {"rmqcluster_points_format": FORMAT, "key": key.fingerprint}
+    return json.dumps(fields | ({"cluster": cluster_id} if cluster_id else {})).encode() + b"\n"
+
+
+def parse_label(data: bytes) -> Label | None:
+    """Return what a label says, or None if it is damaged."""
     try:
         fields = parse_json(data)
-        return int(fields["rmqcluster_points_format"]), str(fields.get("key"))
+        return Label(int(fields["rmqcluster_points_format"]), str(fields.get("key")), str(fields.get("cluster", "")))
     except (KeyError, TypeError, ValueError, OverflowError):
         return None

@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import pairwise
 
 from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.model.batches import SavedQueue, parse_index
@@ -33,6 +34,7 @@ class PointListing:
     findings: Mapping[int, Finding]  # in the order of their numbers
     sizes: Mapping[str, int]  # of the manifests, by name
     is_labelled: bool  # whether the repository has an intact label with our key
+    founder: str = ""  # the id of the cluster that has written that label, if it says so
 
     @cached_property
     def manifests(self) -> Sequence[PointManifest]:
@@ -88,8 +90,8 @@ class Repository:
     def listing(self) -> PointListing:
         """Read the manifests. One that is damaged hides no other."""
         label = objects.parse_label(self.storage.get(objects.LABEL) or b"")
-        if label is not None and label[0] > objects.FORMAT:
-            raise NewerPointFormat(f"the repository in {self}", label[0])
+        if label is not None and label.format > objects.FORMAT:
+            raise NewerPointFormat(f"the repository in {self}", label.format)
         sizes = self.sizes(objects.POINTS)
         # A damaged manifest is read again each time, because somebody may have repaired it.
         known: dict[tuple[str, int], Finding] = {
@@ -103,14 +105,14 @@ class Repository:
                 known[entry] = finding
         self._known = known
         findings = dict(sorted((objects.number_of(name), found) for (name, _), found in known.items()))
-        is_labelled = label is not None and label[1] == self.key.fingerprint
+        is_labelled = label is not None and label.fingerprint == self.key.fingerprint
         is_unreadable = all(isinstance(found, Damaged) for found in findings.values())
         if not is_labelled and is_unreadable and (label is not None or findings):
             raise ForeignRepository(
                 f"the points in {self} were written with another key. Use the {KEY_FILE} of the cluster that wrote "
                 "them, or choose another destination"
             )
-        return PointListing(findings, sizes, is_labelled)
+        return PointListing(findings, sizes, is_labelled, label.cluster_id if label else "")
 
     def forget(self) -> None:
         """Have the next listing read all manifests again, in case somebody has copied others over them."""
@@ -194,13 +196,17 @@ class Repository:
         Only the newest point of the cluster with `own_ids` gets its record of losses, which stands for those of all.
         """
         own = listing.of_cluster(own_ids)
+        before_holes = {
+            point.number for point, later in pairwise(listing.points) if (later.previous or 0) > point.number
+        }
         found = {}
         for manifest in listing.manifests:
             point = manifest.summary
             index = history.get(point.number) if point.manifest.messages_included else None
             record = self.loss_record(own) if point.number == own.highest_number else LossRecord()
             candidate = Candidate.of(point.at, point.cluster_id, index, replace(record, since=0))
-            found[point.number] = replace(candidate, series=self, is_watched=LOSSES in manifest.documents)
+            is_watched, precedes_hole = LOSSES in manifest.documents, point.number in before_holes
+            found[point.number] = replace(candidate, series=self, is_watched=is_watched, precedes_hole=precedes_hole)
         return found
 
     def loss_record(self, listing: PointListing) -> LossRecord:

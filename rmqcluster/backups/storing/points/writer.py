@@ -69,10 +69,10 @@ class PointWriter:
         """Have the next `begin` miss this point if it is gone, unless another writer has added a later one."""
         self._expected.add(number)
 
-    def begin(self, listing: PointListing | None = None) -> Draft:
+    def begin(self, listing: PointListing | None = None, cluster_id: str = "") -> Draft:
         """Begin the next point. Any earlier draft, also one of another process, can no longer be completed.
 
-        A `listing` that the caller has just made saves its requests.
+        A `listing` that the caller has just made saves its requests. `cluster_id` goes into a new label.
         """
         was_labelled = listing is not None and listing.is_labelled
         listing, sizes = self._upkeep.abandon_unfinished(listing)
@@ -82,7 +82,7 @@ class PointWriter:
             self._vanished |= self._expected - {number for number, found in listing.findings.items() if found}
         self._expected = set()
         if not listing.is_labelled:
-            self._label()
+            self._label(cluster_id)
         previous = self._checked_previous(listing, sizes)
         room = None
         if self._bound is not None:
@@ -122,8 +122,8 @@ class PointWriter:
         remaining = (point.at.timestamp() for point in listing.points if point.number not in numbers | lost)
         return Expired(frozenset(numbers), is_cramped, tuple(damage), frozenset(news), next(remaining, None))
 
-    def _label(self) -> None:
-        label = objects.label(self.repository.key)
+    def _label(self, cluster_id: str) -> None:
+        label = objects.label(self.repository.key, cluster_id)
         if not self._storage.put_if_absent(objects.LABEL, label) and not self.repository.listing().is_labelled:
             self._storage.put(objects.LABEL, label)  # It was damaged. `listing` refuses another key's repository.
 
