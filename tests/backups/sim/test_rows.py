@@ -502,3 +502,18 @@ def test_a_destination_whose_only_point_is_lost_keeps_its_writer(world, harm):
     world.run(2 * MINUTE)
 
     assert (world.status(copy)[0].obstacle, world.ledger.points[-1].cluster) == (ObstacleKind.FOREIGN, "shop")
+
+
+def test_an_instance_that_was_overtaken_does_not_fill_the_room_a_second_time(local):
+    begin(local, 1)
+    local.shop.publish("orders", 170)
+
+    def freeze():
+        rival = local.start()
+        local.run(1)
+        rival.kill()
+
+    local.instances[0].at_step("put packs", freeze)
+    local.run(MINUTE)  # Each write is judged.
+
+    assert [point.number for point in local.ledger.points] == [1, 2]

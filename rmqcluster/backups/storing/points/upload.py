@@ -141,6 +141,8 @@ class Upload:
         return self.room is None or self.room.used_bytes + self.uploaded_bytes + size_bytes <= self.room.usable_bytes
 
     def _put(self, data: bytes) -> Stored:
+        if self.room is not None and self._highest_number() >= self.number:  # Another writer has used that room.
+            raise self._overtaken()
         stored = objects.new_reference(self.number, self.origin, data)
         try:
             self.storage.put(stored.name, data)
