@@ -17,7 +17,7 @@ from rmqcluster.cluster.core.points import PointCopy
 
 K = TypeVar("K")
 Points = Sequence[PointSummary]  # in the order of their numbers
-HEARD_POINTS = 60  # A host that has reported none of so many points may be gone.
+HEARD_SECONDS = 180  # A host reports about once a minute, so one that has been silent for so long may be gone.
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,12 +99,14 @@ def has_more(own: Points, theirs: Points) -> bool:
     return bool({point.number for point in own} - {point.number for point in theirs} - expiry.expired(own))
 
 
-def reported(copies: Sequence[PointCopy], own_sole_host: str) -> PointCopy | None:
-    """Return the newest of the other hosts' last reports, with what any host has said of its earlier points."""
-    if not copies:
+def reported(ages: Mapping[PointCopy, float], own_sole_host: str) -> PointCopy | None:
+    """Return the newest copy that a host has lately reported, with what any host has said of its earlier points.
+
+    `ages` has each other host's last report, with the seconds since then.
+    """
+    if not (heard := [copy for copy, seconds in ages.items() if seconds <= HEARD_SECONDS]):
         return None
-    newest = max(copies, key=lambda copy: copy.number)
-    heard = [copy for copy in copies if copy.number > newest.number - HEARD_POINTS]
+    newest = max(heard, key=lambda copy: copy.number)
     sole_host = own_sole_host or max(copy.sole_host for copy in heard)
     return replace(newest, cramped_host=max(copy.cramped_host for copy in heard), sole_host=sole_host)
 

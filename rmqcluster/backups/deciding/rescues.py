@@ -72,7 +72,9 @@ class Rescue:
     backup: Candidate | None  # None if the witness has none of them, or has expired
     loss: PlacedLoss | None  # None if only the counts suggest it
     witness: Candidate | None = None
-    second_best: Candidate | None = None  # the last backup to have read the queue, if the witness could not or may be gone
+    second_best: Candidate | None = (
+        None  # the last backup to have read the queue, if the witness could not or may be gone
+    )
 
     @property
     def messages(self) -> int:

@@ -53,6 +53,7 @@ class VolumeCopies:
         self._mirror = VolumeMirror(storage, settings.key, bound, needed_stamps, self._note_cramped)
         self._source: tuple[str, PipedStorage, Repository] | None = None  # the instance, its volume and its points
         self._followed: tuple[str, LastPoint | None] | None = None  # what the record said at the last round
+        self._heard: dict[str, tuple[PointCopy, float]] = {}  # each other host's last report, and when it came
         self._due_at = self._renewed_at = 0.0
         self._cramped_at = -math.inf
         self._last_said: dict[str, str] = {}
@@ -90,6 +91,9 @@ class VolumeCopies:
         self._leave_source()
         self._followed = None
         self._peers.copies.clear()
+        # What was reported to this host's earlier instance holds until there has been time to repeat it.
+        copy = record.copy if record and record.host == self._host else None
+        self._heard = {copy.host: (copy, self._monotonic())} if copy else {}
         self._alarm_bytes = record.alarm_bytes if record else 0
         last = (record.last.number, record.last.at) if record and record.last else None
         with self._logging("copy", "later points of another host are not copied"), ExitStack() as stack:
@@ -118,7 +122,9 @@ class VolumeCopies:
         """Return whether another host may copy this one's points, and the newest copy that one has reported."""
         self._serve()
         sole_host = self._host if self._mirror.has_aside else ""
-        return self._peers.exist, copying.reported(list(self._peers.copies.values()), sole_host)
+        now = self._monotonic()
+        self._heard |= {host: (self._peers.copies.pop(host), now) for host in list(self._peers.copies)}
+        return self._peers.exist, copying.reported({copy: now - at for copy, at in self._heard.values()}, sole_host)
 
     def _copy(self, record: PointsRecord) -> None:
         if self._source is None or self._source[0] != record.instance:

@@ -35,7 +35,7 @@ class VolumePeers:
     def __init__(
         self, host: str, key: BackupKey, directory: Path, own: Address, names: Callable[[], Iterable[Address]]
     ) -> None:
-        self.copies: dict[str, PointCopy] = {}  # the last that each other host has reported of this volume's points
+        self.copies: dict[str, PointCopy] = {}  # each other host's last report, until the service takes it
         self._host = host
         self._token = hashlib.sha256(b"rmqcluster copies of points " + key.identity.value.encode()).hexdigest()
         self._directory = directory

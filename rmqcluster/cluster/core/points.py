@@ -133,11 +133,11 @@ class PointsRecord:
         return bool(self.last and self.copy and (self.copy.number, self.copy.at) == (self.last.number, self.last.at))
 
     def with_copy(self, is_offered: bool, copy: PointCopy | None, now: float) -> "PointsRecord":
-        """Return the record with the newest copy that was reported. Without a report, the earlier one still holds."""
+        """Return the record with the newest copy that was lately reported, if any was."""
         is_new = copy is not None and (self.copy is None or copy.number != self.copy.number)
         if copy and self.copy and not is_new:  # Its time here has followed any clock that was set back.
             copy = replace(copy, at=self.copy.at)
-        record = replace(self, is_offered=is_offered, copy=(copy or self.copy) if is_offered else None)
+        record = replace(self, is_offered=is_offered, copy=copy if is_offered else None)
         if not is_offered or self.last is None or not self.last.is_local or record.is_last_copied:
             return replace(record, uncopied_since=None)
         since = now if self.uncopied_since is None else self.uncopied_since

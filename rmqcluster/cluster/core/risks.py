@@ -27,7 +27,7 @@ class RiskKind(StrEnum):
     POINT_GAPS = auto()  # they lack something that they should have, or some are lost
     POINT_ROOM = auto()  # they are removed early, for lack of room
     POINT_EXPIRY = auto()  # old ones cannot be removed
-    POINT_COPIES = auto()  # the newest local ones are on one host only, although the cluster has several
+    POINT_COPIES = auto()  # some local ones are on one host only, although the cluster has several
     VERSION = auto()  # a member's RabbitMQ is too old or too new for some protections
     SINGLE_COPIES = auto()  # messages of unmarked queues have one copy, or are in no restore point
 

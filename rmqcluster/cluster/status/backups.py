@@ -203,7 +203,8 @@ def risks(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
     if stopped is None:  # What an old point lacks says nothing about today.
         yield RiskKind.POINT_GAPS, _lost(record) or _incomplete(reading, record)
         yield RiskKind.POINT_EXPIRY, _unexpired(record)
-        yield RiskKind.POINT_COPIES, _uncopied(reading, record, picture)
+        is_spread = _has_several_hosts(picture)  # With all members on one host, no second is expected to copy points.
+        yield RiskKind.POINT_COPIES, (_uncopied(reading, record) or _left_behind(record)) if is_spread else None
     yield RiskKind.POINT_ROOM, _cramped(record)
 
 
@@ -266,14 +267,16 @@ def _lost(record: PointsRecord) -> Risk | None:
     )
 
 
-def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk | None:
-    """Judge local points that no second host has copied. With all members on one host, none is expected to."""
-    since = record.uncopied_since
-    if since is None or not reading.is_uncopied(record):
-        return None
+def _has_several_hosts(picture: Picture) -> bool:
     announced = picture.sources.store.announcements.values() if picture.sources.store else ()
     hosts = [said.host for said in announced if said.host]
-    if all(is_same_host(hosts[0], host) for host in hosts):
+    return not all(is_same_host(hosts[0], host) for host in hosts)
+
+
+def _uncopied(reading: _Reading, record: PointsRecord) -> Risk | None:
+    """Judge the newest local points, if no second host has copied them."""
+    since = record.uncopied_since
+    if since is None or not reading.is_uncopied(record):
         return None
     advice = Advice(
         "let the backup service run on a second host that has room, and that reaches this one's port 15689 "
@@ -283,6 +286,19 @@ def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk
     seconds = reading.now - since
     text = f"the restore points of the last {duration(seconds)} are only on host {record.host}, and would go with it"
     return Risk(text, advice, _reminder_days(seconds))
+
+
+def _left_behind(record: PointsRecord) -> Risk | None:
+    """Judge earlier local points that no host copies, since the working one lacks them or has set them aside."""
+    if not (record.copy and record.copy.sole_host):
+        return None
+    advice = Advice(
+        "keep that host until they have expired, within two weeks, or restore what you need of them first. "
+        "To see which have no copy: ",
+        Command("backup list"),
+    )
+    text = f"host {record.copy.sole_host} has earlier restore points that are not copied, and may go with it"
+    return Risk(text, advice, WEEK_DAYS)
 
 
 def _cramped(record: PointsRecord) -> Risk | None:

@@ -3,7 +3,8 @@
 RP8  When the status calls a point copied, so is the last one before each loss, or the status says otherwise.
      The bound removes such a point only with a warning.
 RP9  No host removes its copy of a point that a restore has marked.
-RP12 When the status calls a point copied, both hosts have all its bytes. It warns of points that stay on one host.
+RP12 When the status calls a point copied, both hosts have all its bytes. It warns of any point that stays on one host,
+     and stops counting a host that is gone.
      Once faults have ended, points are copied again. A restore uses a sound copy if there is one.
 """
 
@@ -19,6 +20,8 @@ from tests.backups.sim.ledger import Cut, require
 from tests.backups.sim.place import Place
 from tests.backups.sim.process import parsed_record
 from tests.backups.sim.world import Outcome, World
+
+_WARNINGS = {RiskKind.POINTS, RiskKind.POINT_COPIES, RiskKind.POINT_ROOM}
 
 
 @lru_cache(maxsize=256)
@@ -49,6 +52,19 @@ def _is_harmed(point: Cut, place: Place, since: int) -> bool:
     return objects is None or place.wiped > since or any(place.harmed.get(name, 0) > since for name in objects)
 
 
+def _holders(point: Cut) -> list[Place]:
+    return [place for place in point.places if place.folders(point)]
+
+
+def _has_unoffered(world: World) -> bool:
+    """Tell whether any host has a point that the working one lacks, or has set aside."""
+    working = world.ledger.points[-1].place
+    held = ((point, place) for place in world.places.values() for point in place.ever_held)
+    return any(
+        any(place.folders(point)) or (place.folders(point) and not is_whole(point, working)) for point, place in held
+    )
+
+
 class HostJudge:
     """Call `watch` after each step of an instance, so that it sees everything that the status ever says."""
 
@@ -57,6 +73,7 @@ class HostJudge:
         self._turn = "", 0.0  # the working instance, and since when it works
         self._warned = 0  # of a full volume, when that was last seen
         self._judged: tuple | None = None
+        self._alone: dict[Cut, float] = {}  # since when each point has been on one host, without a warning
         self._needed: dict[tuple[Cut, Place], int] = {}  # the whole copies of marked points, and when that was seen
 
     def watch(self, is_quiet: bool) -> None:
@@ -65,6 +82,7 @@ class HostJudge:
         record = parsed_record(self._world.shop.points_record)
         if record and record.instance != self._turn[0]:
             self._turn = record.instance, self._world.now
+            self._alone = {}
         if record and self._judged != (record.last, record.copy, record.is_cramped):
             self._judged = record.last, record.copy, record.is_cramped
             self.check_claim()
@@ -85,6 +103,7 @@ class HostJudge:
         if RiskKind.POINT_ROOM in risks:
             require(any(map(judge.is_tight, world.places.values())), "RP8", "it warns of room, though all have enough")
             self._warned = world.ledger.next()
+        self._check_alone(bool(risks.keys() & _WARNINGS), said.text)
         if not (said.last_point and said.last_point.also_on):
             return
         source, copy = world.places[said.last_point.place], world.places[said.last_point.also_on]
@@ -105,8 +124,24 @@ class HostJudge:
             holders = [place.name for place in (source, copy) if has_whole(saved, place)]
             # Only what the working host offers is copied. The status has to name a host that has more.
             is_offered = is_whole(saved, source)
-            is_named = RiskKind.POINT_ROOM in risks or (not is_offered and "that are not copied" in said.text)
+            is_warned = risks.keys() & {RiskKind.POINT_COPIES, RiskKind.POINTS} and "that are not copied" in said.text
+            is_named = RiskKind.POINT_ROOM in risks or (not is_offered and is_warned)
             require(len(holders) != 1 or is_named, "RP8", f"only {holders} has point {saved.number}: {said.text}")
+
+    def _check_alone(self, is_warned: bool, text: str) -> None:
+        """Require a warning of each sound point that has been on only one host for long, however old it is."""
+        world = self._world
+        holders = {} if is_warned else {point: _holders(point) for point in world.ledger.points}
+        self._alone = {point: self._alone.get(point, world.now) for point, held in holders.items() if len(held) == 1}
+        for point, since in self._alone.items():
+            if world.now - since > LATE_SECONDS + judge.SLACK_SECONDS and has_whole(point, place := holders[point][0]):
+                is_harmed = any(_is_harmed(point, each, point.began) for each in point.places if each.is_tampered)
+                require(is_harmed, "RP12", f"only {place.name} has point {point.number}, in silence: {text}")
+
+    def check_forgotten(self) -> None:
+        """Require that no copy is claimed, once only the working host has been left for long."""
+        said = self._world.status()[0]
+        require(not (said.last_point and said.last_point.also_on), "RP12", f"a lost host counts: {said.text}")
 
     def check_warned(self) -> None:
         world, alone = self._world, None
@@ -132,7 +167,8 @@ class HostJudge:
         living = [place for place in world.places.values() if not place.is_destroyed]
         if len(living) > 1 and not any(judge.is_tight(place) or place.has_rotted for place in living):
             said, risks = world.status()
-            is_told = RiskKind.POINT_COPIES not in risks and "only on host" not in said.text
+            is_warned = RiskKind.POINT_COPIES in risks and not _has_unoffered(world)
+            is_told = not is_warned and "only on host" not in said.text
             require(is_told, "RP12", f"the status knows of no copy: {said.text}, {risks}")
 
     def check_removals(self) -> None:

@@ -25,6 +25,19 @@ class HostSchedule(Schedule):
         self._judge = HostJudge(world)
         world.after_step = self._judge.watch
 
+    def run(self) -> None:
+        super().run()
+        self._lose_the_copies()
+
+    def _lose_the_copies(self) -> None:
+        """All standbys are destroyed while no point is made, so that no uncopied one shows it."""
+        working = self._instance().host
+        self.world.places[working].is_away = True
+        for host in sorted(set(self._hosts) - {working}):
+            self._destroy(host)
+        self.world.run(5 * EVERY_SECONDS)
+        self._judge.check_forgotten()
+
     def _actions(self) -> list[Callable[[], None]]:
         faults = [self.destroy_a_host, self.wipe_a_host, self.miss_a_host, self.block_a_port, self.fork]
         faults += [self.kill_a_copy, self.interrupt_a_copy, self.spoil_a_copy]

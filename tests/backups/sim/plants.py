@@ -17,6 +17,7 @@ from rmqcluster.backups.storing.points.upkeep import RepositoryUpkeep
 from rmqcluster.backups.storing.points.writer import PointWriter
 from rmqcluster.cluster.core.points import PointsRecord
 from rmqcluster.cluster.core.risks import BackupFacts
+from rmqcluster.cluster.status import backups as status
 
 
 class Plant(NamedTuple):
@@ -79,6 +80,8 @@ PLANTS = {
     "what is set aside takes no room": Plant(PointWriter.__init__, "fit_aside or (", "("),
     "a cramped copy is silent": Plant(VolumeCopies._copy, "if self.is_cramped", "if False"),
     "uncopied earlier points are not named": Plant(VolumeCopies._copy, "self._mirror.has_aside or ", ""),
+    "uncopied earlier points are no warning": Plant(status.risks, " or _left_behind(record)", ""),
+    "a lost host's report holds": Plant(copying.reported, " if seconds <= HEARD_SECONDS", ""),
     "any copy counts for the newest point": Plant(
         PointsRecord.is_last_copied.fget,
         " and (self.copy.number, self.copy.at) == (self.last.number, self.last.at)",

@@ -59,6 +59,19 @@ def test_the_status_stops_counting_on_a_host_that_no_longer_copies(world, skew_s
     assert ("only on host a" in said.text, RiskKind.POINT_COPIES in risks) == (True, True)
 
 
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_between_rare_points_a_copy_counts_for_as_long_as_its_host_reports_it(world, monkeypatch, is_lost):
+    monkeypatch.setattr("tests.backups.sim.world.EVERY_SECONDS", 60 * MINUTE)
+    begin(world, 5)
+    if is_lost:
+        world.wipe("b")
+
+    world.run(7 * MINUTE)
+
+    said, risks = world.status()
+    assert (said.last_point.also_on, list(risks)) == ((None, [RiskKind.POINT_COPIES]) if is_lost else ("b", []))
+
+
 @pytest.mark.parametrize("host", "ab")
 def test_a_restore_takes_a_changed_pack_from_the_other_host(world, host):
     orders = begin(world, 30)
@@ -88,6 +101,7 @@ def test_points_that_were_set_aside_are_named_and_give_way_before_the_bound_is_p
     world.start("a")
     world.run(2 * MINUTE)
     assert "host b has earlier ones that are not copied" in world.status()[0].text
+    assert "host b has earlier restore points" in world.status()[1][RiskKind.POINT_COPIES].text
 
     world.stop("a")
     world.run(MINUTE)
