@@ -56,6 +56,11 @@ def _holders(point: Cut) -> list[Place]:
     return [place for place in point.places if place.folders(point)]
 
 
+def _has_expired(point: Cut, working: Place) -> bool:
+    """Tell whether the working host has removed this point itself. Another host may be slower to do so."""
+    return working in point.places and not working.folders(point) and not _is_harmed(point, working, point.began)
+
+
 def _has_unoffered(world: World) -> bool:
     """Tell whether any host has a point that the working one lacks, or has set aside."""
     working = world.ledger.points[-1].place
@@ -131,7 +136,8 @@ class HostJudge:
     def _check_alone(self, is_warned: bool, text: str) -> None:
         """Require a warning of each sound point that has been on only one host for long, however old it is."""
         world = self._world
-        holders = {} if is_warned else {point: _holders(point) for point in world.ledger.points}
+        points = [] if is_warned else world.ledger.points
+        holders = {point: _holders(point) for point in points if not _has_expired(point, points[-1].place)}
         self._alone = {point: self._alone.get(point, world.now) for point, held in holders.items() if len(held) == 1}
         for point, since in self._alone.items():
             if world.now - since > LATE_SECONDS + judge.SLACK_SECONDS and has_whole(point, place := holders[point][0]):
