@@ -72,8 +72,8 @@ class InstanceTurn:
             record = replace(earlier, host=own.host, instance=own.instance, every_seconds=own.every_seconds)
             record = replace(record, is_yielding=False)
             if earlier.host != own.host:  # The copy may be on this host, or may lack what this one has.
-                record = replace(record, copy=None, uncopied_since=None)
-            elif earlier.uncopied_since is not None:  # While the service was stopped, no host could copy.
+                record = replace(record, copy=None)
+            if earlier.uncopied_since is not None:  # While the service was stopped, no host could copy.
                 stopped_seconds = max(0, self._unix_seconds() - earlier.renewed_at)
                 record = replace(record, uncopied_since=earlier.uncopied_since + stopped_seconds)
         with self._lock:

@@ -16,12 +16,14 @@ What a point costs (RP4) and its encryption (RP5) are tested in `tests/backups/p
 """
 
 import json
+import math
 import re
 from collections import Counter
 from datetime import UTC, datetime
 from functools import lru_cache
 from itertools import takewhile
 
+from rmqcluster.backups.storing.points.objects import Damaged
 from rmqcluster.backups.storing.points.point import Point
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.base.moments import in_both_zones
@@ -101,7 +103,8 @@ def check_listed_points(world: World) -> None:
             try:
                 _check_contents(world, opened(place.share, row["number"], folder and f"{folder}/"))
             except CommandFailed as error:
-                require(place.has_rotted, "RP12", f"point {row['number']} is listed, but {error}")
+                has_rotted = isinstance(error, Damaged) and place.harmed.get(error.name) == math.inf
+                require(has_rotted, "RP12", f"point {row['number']} is listed, but {error}")
 
 
 def _check_contents(world: World, point) -> None:
@@ -151,16 +154,11 @@ def check_choice(
     if point is None:
         wanted = saved_before(world, known[-1]) if known and known[-1] is losses[-1] else None
         is_replaced = any(each.cluster != cluster.name for each in world.ledger.points)
-        if (
-            is_exact
-            and not is_replaced
-            and wanted
-            and exists(wanted)
-            and wanted.arrived < began
-            and outcome.code is not None
-        ):
+        if is_exact and wanted and exists(wanted) and wanted.arrived < began and outcome.code is not None:
             is_named = f"in the point of {_moment(wanted.stamp)}, type" in outcome.said
-            is_found = _is_undone(cluster, wanted, queue) or (is_named and _unplaced_gaps(world, wanted, queue))
+            is_found = _is_undone(cluster, wanted, queue) or (
+                is_named and (is_replaced or _unplaced_gaps(world, wanted, queue))
+            )
             require(is_found, "RP10", f"point {wanted.number} was not found: {outcome.said}")
         return
     earlier_own = any(
@@ -170,13 +168,12 @@ def check_choice(
     if "from this backup is unfinished" in outcome.said and point.stamp in outcome.marked and is_repeated:
         return  # Its first run was judged, and `check_completed` requires the same point.
     if not (named := _NAMES_A_LOSS.search(outcome.said)):
-        require(
-            not (known and is_exact) or "had lost most" in outcome.said, "RP10", f"no loss is named: {outcome.said}"
-        )
+        require(not (known and is_exact), "RP10", f"no loss is named: {outcome.said}")
         return
     entries = point.entries.get(queue)
     if entries is None:  # It has repeated the previous point's messages, since the queue had no leader.
         require("COULD NOT BE READ" in outcome.said or outcome.code != 0, "RP6", f"no gap is named: {outcome.said}")
+        require(_DOUBTFUL.search(outcome.said), "RP10", f"old messages come back unannounced: {outcome.said}")
         return
     # While a queue does not change, the points of two hosts are as good as each other.
     known_sets = [set(world.ledger.points), _traceable(world)]
@@ -184,7 +181,7 @@ def check_choice(
     lasts = [world.ledger.last_before(loss, among) for among in known_sets for loss in losses]
     undone = [last for last in lasts if last and last.entries.get(queue) == entries]
     # The brokers do not report the deletion of a queue that was emptied first.
-    if is_exact and all(loss.is_known for loss in losses) and named[1] != "had disappeared":
+    if is_exact and all(loss.is_known for loss in losses):
         require(undone, "RP10", f"point {point.number} is not the last one before any loss: {outcome.said}")
     removed = set().union(*(loss.removed for loss in losses))
     consumed = sum(entry not in removed for entry in entries)
@@ -238,11 +235,11 @@ def check_completed(world: World, runs: list[Outcome], queues: list[str] | None,
         require(twice <= 2 * BATCH_MESSAGES * (len(runs) - 1), promise, f"{twice} messages of {queue} came twice")
 
 
-def check_plan(world: World, planned: Outcome, done: Outcome) -> None:
+def check_plan(planned: Outcome, done: Outcome) -> None:
     """Judge a plan by the undisturbed restore that has followed it at once."""
     if planned.code == 0 and done.code and "is missing" in done.said:
         raise Violation("RP12", f"the plan has exited with 0, and then: {done.said}")
-    if planned.code and done.code == 0 and not any(place.loses_answers for place in world.places.values()):
+    if planned.code and done.code == 0:
         raise Violation("RP12", f"the restore has worked, though its plan said: {planned.said}")
 
 

@@ -197,7 +197,7 @@ class Schedule:
         if rng.random() < 0.25:
             planned = world.restore(queues=(name,), at=at, plan=True)
             attempt(is_disturbed=False)
-            judge.check_plan(world, planned, runs[-1])
+            judge.check_plan(planned, runs[-1])
         elif rng.random() < 0.3:
             self._during_a_point(partial(attempt, is_disturbed=True), step="delete points" if at else None)
         else:

@@ -111,3 +111,15 @@ def test_points_that_were_set_aside_are_named_and_give_way_before_the_bound_is_p
     assert len(world.ledger.points[-1].entries["orders"]) == 150
     assert world.places["b"].size() <= LIMIT_BYTES
     assert RiskKind.POINT_ROOM in world.status()[1]
+
+
+def test_hosts_that_take_turns_do_not_put_off_the_warning_of_uncopied_points(world):
+    begin(world, 5)
+    world.network.blocked.update("ab")
+
+    for host in "abab":
+        world.stop(host)
+        world.run(2 * MINUTE)
+        world.start(host)
+
+    assert "are only on host" in world.status()[1][RiskKind.POINT_COPIES].text
