@@ -138,7 +138,10 @@ class HostJudge:
         world = self._world
         points = [] if is_warned else world.ledger.points
         holders = {point: _holders(point) for point in points if not _has_expired(point, points[-1].place)}
-        self._alone = {point: self._alone.get(point, world.now) for point, held in holders.items() if len(held) == 1}
+        # Only a host that runs can tell what it has.
+        running = {each.host for each in world.instances if not (each.is_dead or each.is_busy)}
+        alone = (point for point, held in holders.items() if len(held) == 1 and held[0].name in running)
+        self._alone = {point: self._alone.get(point, world.now) for point in alone}
         for point, since in self._alone.items():
             if world.now - since > LATE_SECONDS + judge.SLACK_SECONDS and has_whole(point, place := holders[point][0]):
                 is_harmed = any(_is_harmed(point, each, point.began) for each in point.places if each.is_tampered)
