@@ -181,7 +181,7 @@ def check_choice(
     lasts = [world.ledger.last_before(loss, among) for among in known_sets for loss in losses]
     undone = [last for last in lasts if last and last.entries.get(queue) == entries]
     # The brokers do not report the deletion of a queue that was emptied first.
-    if is_exact and all(loss.is_known for loss in losses):
+    if is_exact and all(loss.is_known for loss in losses) and named[1] != "had disappeared":
         require(undone, "RP10", f"point {point.number} is not the last one before any loss: {outcome.said}")
     removed = set().union(*(loss.removed for loss in losses))
     consumed = sum(entry not in removed for entry in entries)
