@@ -67,8 +67,10 @@ class BackupFacts:
         # A correction only sets a point's time back. A later time is that of another point, in a volume that was wiped.
         is_same_point = old and new and old.number == new.number and new.at <= old.at
         facts = replace(self, last_known_seconds=round(earlier.last_known_seconds + seconds, 1) if is_same_point else 0)
-        if earlier.points.renewed_at != self.points.renewed_at:
-            return replace(facts, renewed_within_seconds=round(seconds, 1))
+        if advance := self.points.renewed_at - earlier.points.renewed_at:
+            # A renewal that was long on its way has advanced by less than it has taken. That is no wrong clock.
+            delay = max(0, earlier.unchanged_seconds - advance)
+            return replace(facts, renewed_within_seconds=round(seconds + delay, 1))
         within = earlier.renewed_within_seconds
         return replace(
             facts,

@@ -517,3 +517,16 @@ def test_an_instance_that_was_overtaken_does_not_fill_the_room_a_second_time(loc
     local.run(MINUTE)  # Each write is judged.
 
     assert [point.number for point in local.ledger.points] == [1, 2]
+
+
+def test_a_record_that_arrives_late_does_not_make_its_point_younger(world):
+    def freeze():
+        for _ in range(20):
+            world.run(5)
+
+    begin(world, 20)
+    instance = world.instances[0]
+    instance.at_step("put points", lambda: instance.at_step("swap", freeze))
+    world.run(MINUTE)
+
+    assert world.status()[0].last_point.age_seconds >= 90
