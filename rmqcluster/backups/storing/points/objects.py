@@ -106,7 +106,7 @@ def unsealed(key: BackupKey, data: bytes) -> bytes:
         raise Undecryptable("it is not an object of a repository") from error
 
 
-class Label(NamedTuple):
+class RepositoryLabel(NamedTuple):
     format: int
     fingerprint: str  # of the key
     cluster_id: str  # "" if unknown
@@ -117,10 +117,12 @@ def label(key: BackupKey, cluster_id: str = "") -> bytes:
     return json.dumps(fields | ({"cluster": cluster_id} if cluster_id else {})).encode() + b"\n"
 
 
-def parse_label(data: bytes) -> Label | None:
+def parse_label(data: bytes) -> RepositoryLabel | None:
     """Return what a label says, or None if it is damaged."""
     try:
         fields = parse_json(data)
-        return Label(int(fields["rmqcluster_points_format"]), str(fields.get("key")), str(fields.get("cluster", "")))
+        return RepositoryLabel(
+            int(fields["rmqcluster_points_format"]), str(fields.get("key")), str(fields.get("cluster", ""))
+        )
     except (KeyError, TypeError, ValueError, OverflowError):
         return None
