@@ -460,18 +460,15 @@ def test_a_successor_keeps_the_last_point_of_the_cluster_that_it_has_replaced(wo
     assert (world.restore(at=utc(last.stamp), **UNDO).code, waiting(world.shop)) == (0, orders)
 
 
-@pytest.mark.parametrize("takes_back", [False, True])
-def test_an_older_point_does_not_stand_in_for_one_that_has_expired_before_its_loss_was_known(world, takes_back):
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_an_older_point_does_not_stand_in_for_one_that_has_expired_before_its_loss_was_known(world, is_replaced):
     second_batch(world)
-    world.shop.lag_seconds = MINUTE
+    world.shop.lag_seconds = 8 * MINUTE
     world.shop.purge("orders")
     world.run(MINUTE)
-    take_over(world)
+    if is_replaced:
+        take_over(world)
     world.run(10 * MINUTE)
-    if takes_back:
-        world.writers.append("shop")
-        world.restore(only="definitions", take_over=True)
-        world.run(2 * MINUTE)
 
     outcome = world.restore(**UNDO)
 
