@@ -19,7 +19,7 @@ from tests.backups.sim import judge
 from tests.backups.sim.ledger import Cut, require
 from tests.backups.sim.place import Place
 from tests.backups.sim.process import parsed_record
-from tests.backups.sim.world import Outcome, World
+from tests.backups.sim.world import EVERY_SECONDS, Outcome, World
 
 _WARNINGS = {RiskKind.POINTS, RiskKind.POINT_COPIES, RiskKind.POINT_ROOM}
 
@@ -142,8 +142,9 @@ class HostJudge:
         running = {each.host for each in world.instances if not (each.is_dead or each.is_busy)}
         alone = (point for point, held in holders.items() if len(held) == 1 and held[0].name in running)
         self._alone = {point: self._alone.get(point, world.now) for point in alone}
+        due_seconds = EVERY_SECONDS + LATE_SECONDS + judge.SLACK_SECONDS  # A lost copy shows at the next point.
         for point, since in self._alone.items():
-            if world.now - since > LATE_SECONDS + judge.SLACK_SECONDS and has_whole(point, place := holders[point][0]):
+            if world.now - since > due_seconds and has_whole(point, place := holders[point][0]):
                 is_harmed = any(_is_harmed(point, each, point.began) for each in point.places if each.is_tampered)
                 require(is_harmed, "RP12", f"only {place.name} has point {point.number}, in silence: {text}")
 

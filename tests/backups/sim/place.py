@@ -33,9 +33,13 @@ class Place:
         """Return the bytes in all folders of this name. Names of the very same bytes are hard links of one file."""
         return sum({id(data): len(data) for name, data in self.objects.items() if folder in name}.values())
 
-    def note(self, point: Cut, name: str) -> None:
+    def forget(self, name: str) -> None:
+        """Note that this name is no longer that of an earlier point's manifest."""
         for names in self.ever_held.values():
             names.discard(name)
+
+    def note(self, point: Cut, name: str) -> None:
+        self.forget(name)
         if point not in self.ever_held:
             point.places.append(self)
         self.ever_held.setdefault(point, set()).add(name)

@@ -205,7 +205,9 @@ class World:
         data, attempt = place.share[name], process.brokers.cut
         if known := self.ledger.by_manifest.get(data):
             place.note(known, name)
-        elif attempt and not attempt.arrived and b'"abandoned":' not in objects.unsealed(KEY, data)[:90]:
+        elif b'"abandoned":' in objects.unsealed(KEY, data)[:90]:
+            place.forget(name)
+        elif attempt and not attempt.arrived:
             attempt.place, attempt.number, attempt.seconds = place, objects.number_of(name), self.now
             attempt.arrived, attempt.beside = self.ledger.next(), dict(place.share)
             attempt.parent = place.last_before(attempt.number)
