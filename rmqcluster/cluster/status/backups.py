@@ -64,6 +64,12 @@ class _Reading:
     now: float
     read_at: float
 
+    @property
+    def last_at(self) -> float | None:
+        """The time of the newest point. The record overstates it if that was written late, or by another clock."""
+        last = self.facts.points and self.facts.points.last
+        return min(last.at, self.now - self.facts.last_known_seconds) if last else None
+
     def age(self, at: float | None) -> float | None:
         return None if at is None else round(max(0.0, self.now - at), 1)
 
@@ -82,8 +88,8 @@ def _reading(picture: Picture) -> _Reading | None:
         return None
     now = store.written[holder.node]
     facts, read_at = holder.backups, now - (holder.inspected_seconds or 0)
-    # The service's clock may be ahead. The lease holder knows by its own since when the record has been the same.
-    points = facts.points and facts.points.no_later_than(now - facts.unchanged_seconds)
+    earliest = 0 if facts.renewed_within_seconds is None else read_at - facts.renewed_within_seconds
+    points = facts.points and facts.points.renewed_between(earliest, now - facts.unchanged_seconds)
     return _Reading(replace(facts, points=points), now, read_at)
 
 
@@ -122,10 +128,10 @@ def described(picture: Picture) -> BackupStatus | None:
     facts = reading.facts
     record = facts.points
     point = None
-    if record and (last := record.last):
+    if record and (last := record.last) and (at := reading.last_at) is not None:
         gaps = tuple(PointGap(gap.kind, gap.queues, gap.messages, gap_words(gap)) for gap in last.gaps)
         also_on = record.copy.host if record.copy and record.is_last_copied else None
-        point = PointStatus(last.number, last.at, reading.age(last.at) or 0.0, last.place, last.is_local, gaps, also_on)
+        point = PointStatus(last.number, at, reading.age(at) or 0.0, last.place, last.is_local, gaps, also_on)
     return BackupStatus(
         _summary(reading, point),
         age_seconds=reading.age(facts.newest_at),
@@ -197,7 +203,8 @@ def risks(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
     if stopped is None:  # What an old point lacks says nothing about today.
         yield RiskKind.POINT_GAPS, _lost(record) or _incomplete(reading, record)
         yield RiskKind.POINT_EXPIRY, _unexpired(record)
-        yield RiskKind.POINT_COPIES, _uncopied(reading, record, picture)
+        is_spread = _has_several_hosts(picture)  # With all members on one host, no second is expected to copy points.
+        yield RiskKind.POINT_COPIES, (_uncopied(reading, record) or _left_behind(record)) if is_spread else None
     yield RiskKind.POINT_ROOM, _cramped(record)
 
 
@@ -222,7 +229,7 @@ def _failed(facts: BackupFacts) -> Risk | None:
 
 
 def _stopped(reading: _Reading, record: PointsRecord) -> Risk | None:
-    last_at = record.last.at if record.last else None
+    last_at = reading.last_at
     if not reading.is_late(record, last_at) and reading.read_at - record.renewed_at <= LATE_SECONDS:
         return None
     seconds = reading.now - (record.since if last_at is None else last_at)
@@ -260,13 +267,15 @@ def _lost(record: PointsRecord) -> Risk | None:
     )
 
 
-def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk | None:
-    """Judge local points that no second host has copied. With all members on one host, none is expected to."""
+def _has_several_hosts(picture: Picture) -> bool:
+    announced = picture.sources.store.announcements.values() if picture.sources.store else ()
+    return are_on_several_hosts(said.host for said in announced)
+
+
+def _uncopied(reading: _Reading, record: PointsRecord) -> Risk | None:
+    """Judge the newest local points, if no second host has copied them."""
     since = record.uncopied_since
     if since is None or not reading.is_uncopied(record):
-        return None
-    announced = picture.sources.store.announcements.values() if picture.sources.store else ()
-    if not are_on_several_hosts(said.host for said in announced):
         return None
     advice = Advice(
         "let the backup service run on a second host that has room, and that reaches this one's port 15689 "
@@ -276,6 +285,19 @@ def _uncopied(reading: _Reading, record: PointsRecord, picture: Picture) -> Risk
     seconds = reading.now - since
     text = f"the restore points of the last {duration(seconds)} are only on host {record.host}, and would go with it"
     return Risk(text, advice, _reminder_days(seconds))
+
+
+def _left_behind(record: PointsRecord) -> Risk | None:
+    """Judge earlier local points that no host copies, since the working one lacks them or has set them aside."""
+    if not (record.copy and record.copy.sole_host):
+        return None
+    advice = Advice(
+        "keep that host until they have expired, within two weeks, or restore what you need of them first. "
+        "To see which have no copy: ",
+        Command("backup list"),
+    )
+    text = f"host {record.copy.sole_host} has earlier restore points that are not copied, and may go with it"
+    return Risk(text, advice, WEEK_DAYS)
 
 
 def _cramped(record: PointsRecord) -> Risk | None:

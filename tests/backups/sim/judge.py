@@ -16,12 +16,14 @@ What a point costs (RP4) and its encryption (RP5) are tested in `tests/backups/p
 """
 
 import json
+import math
 import re
 from collections import Counter
 from datetime import UTC, datetime
 from functools import lru_cache
 from itertools import takewhile
 
+from rmqcluster.backups.storing.points.objects import Damaged
 from rmqcluster.backups.storing.points.point import Point
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.base.moments import in_both_zones
@@ -101,7 +103,8 @@ def check_listed_points(world: World) -> None:
             try:
                 _check_contents(world, opened(place.share, row["number"], folder and f"{folder}/"))
             except CommandFailed as error:
-                require(place.has_rotted, "RP12", f"point {row['number']} is listed, but {error}")
+                has_rotted = isinstance(error, Damaged) and place.harmed.get(error.name) == math.inf
+                require(has_rotted, "RP12", f"point {row['number']} is listed, but {error}")
 
 
 def _check_contents(world: World, point) -> None:
@@ -151,16 +154,11 @@ def check_choice(
     if point is None:
         wanted = saved_before(world, known[-1]) if known and known[-1] is losses[-1] else None
         is_replaced = any(each.cluster != cluster.name for each in world.ledger.points)
-        if (
-            is_exact
-            and not is_replaced
-            and wanted
-            and exists(wanted)
-            and wanted.arrived < began
-            and outcome.code is not None
-        ):
+        if is_exact and wanted and exists(wanted) and wanted.arrived < began and outcome.code is not None:
             is_named = f"in the point of {_moment(wanted.stamp)}, type" in outcome.said
-            is_found = _is_undone(cluster, wanted, queue) or (is_named and _has_unplaced_gap(world, wanted, queue))
+            is_found = _is_undone(cluster, wanted, queue) or (
+                is_named and (is_replaced or _unplaced_gaps(world, wanted, queue))
+            )
             require(is_found, "RP10", f"point {wanted.number} was not found: {outcome.said}")
         return
     earlier_own = any(
@@ -170,16 +168,17 @@ def check_choice(
     if "from this backup is unfinished" in outcome.said and point.stamp in outcome.marked and is_repeated:
         return  # Its first run was judged, and `check_completed` requires the same point.
     if not (named := _NAMES_A_LOSS.search(outcome.said)):
-        require(
-            not (known and is_exact) or "had lost most" in outcome.said, "RP10", f"no loss is named: {outcome.said}"
-        )
+        require(not (known and is_exact), "RP10", f"no loss is named: {outcome.said}")
         return
     entries = point.entries.get(queue)
     if entries is None:  # It has repeated the previous point's messages, since the queue had no leader.
         require("COULD NOT BE READ" in outcome.said or outcome.code != 0, "RP6", f"no gap is named: {outcome.said}")
+        require(_DOUBTFUL.search(outcome.said), "RP10", f"old messages come back unannounced: {outcome.said}")
         return
     # While a queue does not change, the points of two hosts are as good as each other.
-    lasts = [world.ledger.last_before(loss, among) for among in (None, _traceable(world)) for loss in losses]
+    known_sets = [set(world.ledger.points), _traceable(world)]
+    known_sets += [among - _unplaced_gaps(world, point, queue) for among in known_sets]
+    lasts = [world.ledger.last_before(loss, among) for among in known_sets for loss in losses]
     undone = [last for last in lasts if last and last.entries.get(queue) == entries]
     # The brokers do not report the deletion of a queue that was emptied first.
     if is_exact and all(loss.is_known for loss in losses) and named[1] != "had disappeared":
@@ -190,17 +189,18 @@ def check_choice(
     require(consumed <= announced, "RP10", f"{consumed} consumed messages come back: {outcome.said}")
 
 
-def _has_unplaced_gap(world: World, point: Cut, queue: str) -> bool:
-    """Tell whether another host's point could not read the queue, and a wrong clock puts it on the wrong side of this.
+def _unplaced_gaps(world: World, point: Cut, queue: str) -> set[Cut]:
+    """Return other hosts' points that could not read the queue, and that a wrong clock puts on the wrong side of this.
 
     Such a point has no place in the queue's log, so nothing else orders the two.
     """
-    return any(
-        other.place is not point.place
+    return {
+        other
+        for other in world.ledger.points
+        if other.place is not point.place
         and queue not in other.entries
         and (other.began < point.began) != (other.stamp < point.stamp)
-        for other in world.ledger.points
-    )
+    }
 
 
 def _traceable(world: World) -> set[Cut]:
@@ -235,11 +235,11 @@ def check_completed(world: World, runs: list[Outcome], queues: list[str] | None,
         require(twice <= 2 * BATCH_MESSAGES * (len(runs) - 1), promise, f"{twice} messages of {queue} came twice")
 
 
-def check_plan(world: World, planned: Outcome, done: Outcome) -> None:
+def check_plan(planned: Outcome, done: Outcome) -> None:
     """Judge a plan by the undisturbed restore that has followed it at once."""
     if planned.code == 0 and done.code and "is missing" in done.said:
         raise Violation("RP12", f"the plan has exited with 0, and then: {done.said}")
-    if planned.code and done.code == 0 and not any(place.loses_answers for place in world.places.values()):
+    if planned.code and done.code == 0:
         raise Violation("RP12", f"the restore has worked, though its plan said: {planned.said}")
 
 
@@ -261,7 +261,8 @@ def check_kept(world: World) -> None:
     for place in world.places.values():
         own = [point for point in world.ledger.points if point.place is place]
         wanted = [point for point in world.ledger.points[-KEPT_POINTS:] if point in own]
-        if can_know_order(world, world.shop) and len({point.cluster for point in own}) == 1:
+        # A successor keeps only the last point. A loss that is reported late may need the one before.
+        if can_know_order(world, world.shop) and not (world.shop.lag_seconds and len({p.cluster for p in own}) > 1):
             saved = [(saved_before(world, loss), loss.queue) for loss in world.ledger.losses if loss.is_known]
             wanted += [point for point, queue in saved if point in own and not is_saved_again(own, point, queue)]
         for point in wanted:
@@ -294,3 +295,6 @@ def check_alive(world: World, since_seconds: float) -> None:
     require(
         last and last.seconds > since_seconds, "RP1", f"no point is made: {world.status()[0].text}, {world.status()[1]}"
     )
+    # That warning hides those of gaps, damage and missing copies.
+    stopped = world.status()[1].get(RiskKind.POINTS)
+    require(last.cluster != "shop" or not stopped, "RP12", f"points come, but it says: {stopped}")

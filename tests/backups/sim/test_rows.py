@@ -84,10 +84,7 @@ def test_a_replaced_cluster_continues_its_restore_although_its_last_points_have_
     world.run(MINUTE)
     world.shop.delete("orders")
     world.run(MINUTE)
-    copy = world.new_cluster("copy")
-    world.writers.append("copy")
-    world.restore(world.command(copy), take_over=True)
-    world.start("c", copy)
+    take_over(world)
     command = world.command()
     command.at_step("write", command.kill, skipped=1)
     world.restore(command, **UNDO)
@@ -404,3 +401,129 @@ def test_a_classic_queue_that_does_not_answer_has_an_unknown_number_of_messages(
     begin(world, 1)
 
     assert "it lacks an unknown number of messages of 1 classic queue" in world.status()[0].text
+
+
+def test_a_service_whose_clock_is_behind_is_missed_only_once_it_has_died(world):
+    world.skews["a"] = -40_000
+    begin(world, 20)
+    world.run(10 * MINUTE)
+    assert (world.status()[0].last_point.age_seconds < 30, world.status()[1]) == (True, {})
+    world.instances[0].kill()
+    world.run(MINUTE)
+    world.run(9 * MINUTE)
+
+    said, risks = world.status()
+
+    assert 10 * MINUTE <= said.last_point.age_seconds <= 11 * MINUTE
+    assert "has been silent" in risks[RiskKind.POINTS].text
+
+
+def test_a_point_gets_no_younger_when_its_service_returns_with_a_corrected_clock(world):
+    world.skews["a"] = 90_000
+    begin(world, 20)
+    world.instances[0].kill()
+    world.run(60 * MINUTE)
+    world.skews["a"] = 0
+    world.places[SHARE].is_away = True
+    world.start()
+    world.run(1)
+
+    said, risks = world.status()
+
+    assert said.last_point.age_seconds >= 60 * MINUTE
+    assert "the destination fails" in risks[RiskKind.POINTS].text
+
+
+def take_over(world):
+    copy = world.new_cluster("copy")
+    world.writers.append("copy")
+    world.restore(world.command(copy), take_over=True)
+    world.start("c", copy)
+
+
+def second_batch(world):
+    """Makes a second point, whose orders are all others than those of the first, and returns them."""
+    begin(world, 20)
+    world.shop.consume("orders", 20)
+    world.shop.publish("orders", 30)
+    world.run(MINUTE)
+    return waiting(world.shop)
+
+
+def test_a_successor_keeps_the_last_point_of_the_cluster_that_it_has_replaced(world):
+    orders = second_batch(world)
+    last = world.ledger.points[-1]
+    world.shop.purge("orders")
+    take_over(world)
+    world.run(10 * MINUTE)
+
+    assert (world.restore(at=utc(last.stamp), **UNDO).code, waiting(world.shop)) == (0, orders)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_an_older_point_does_not_stand_in_for_one_that_has_expired_before_its_loss_was_known(world, is_replaced):
+    second_batch(world)
+    world.shop.lag_seconds = 8 * MINUTE
+    world.shop.purge("orders")
+    world.run(MINUTE)
+    if is_replaced:
+        take_over(world)
+    world.run(10 * MINUTE)
+
+    outcome = world.restore(**UNDO)
+
+    assert (outcome.code, outcome.written) == (1, []), outcome.said
+    assert "may have been consumed long ago" in outcome.said
+
+
+def test_a_queue_that_is_declared_again_during_a_cut_keeps_its_last_point_without_a_report(world):
+    orders = second_batch(world)
+    world.shop.lag_seconds = 60 * MINUTE
+
+    def declare_again():
+        world.shop.delete("orders")
+        world.shop.publish("orders", 5)
+
+    world.instances[0].at_step("list one", declare_again)
+    world.run(10 * MINUTE)
+
+    assert [record for _, record in world.restore(**UNDO).written] == orders
+
+
+@pytest.mark.parametrize("harm", ["change", "delete"])
+def test_a_destination_whose_only_point_is_lost_keeps_its_writer(world, harm):
+    begin(world, 20)
+    world.places[SHARE].harm(point_name(1), harm, world.ledger.next())
+    copy = world.new_cluster("copy")
+    world.start("c", copy)
+    world.run(2 * MINUTE)
+
+    assert (world.status(copy)[0].obstacle, world.ledger.points[-1].cluster) == (ObstacleKind.FOREIGN, "shop")
+
+
+def test_an_instance_that_was_overtaken_does_not_fill_the_room_a_second_time(local):
+    begin(local, 1)
+    local.shop.publish("orders", 170)
+
+    def freeze():
+        rival = local.start()
+        local.run(1)
+        rival.kill()
+
+    local.instances[0].at_step("put packs", freeze)
+    local.run(MINUTE)  # Each write is judged.
+
+    assert [point.number for point in local.ledger.points] == [1, 2]
+
+
+def test_a_record_that_arrives_late_does_not_make_its_point_younger(world):
+    def freeze():
+        for _ in range(20):
+            world.run(5)
+
+    begin(world, 20)
+    instance = world.instances[0]
+    instance.at_step("put points", lambda: instance.at_step("swap", freeze))
+    world.run(MINUTE)
+
+    assert world.status()[0].last_point.age_seconds >= 90
