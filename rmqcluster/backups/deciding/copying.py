@@ -4,7 +4,8 @@ The copy expires points by the same rules as their source. That the source lacks
 so a blank or damaged source removes nothing.
 
 A host may have points that the source has never had, as when it has worked before. Their numbers may be in use there.
-So they are *set aside*, as a repository of their own, in which they go on ageing.
+So they are *set aside*, as a repository of their own, in which they go on ageing. The working host copies that
+repository, and the others copy it from there.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -99,7 +100,7 @@ def has_more(own: Points, theirs: Points) -> bool:
     return bool({point.number for point in own} - {point.number for point in theirs} - expiry.expired(own))
 
 
-def reported(ages: Mapping[PointCopy, float], own_sole_host: str) -> PointCopy | None:
+def reported(ages: Mapping[PointCopy, float]) -> PointCopy | None:
     """Return the newest copy that a host has lately reported, with what any host has said of its earlier points.
 
     `ages` has each other host's last report, with the seconds since then.
@@ -107,7 +108,7 @@ def reported(ages: Mapping[PointCopy, float], own_sole_host: str) -> PointCopy |
     if not (heard := [copy for copy, seconds in ages.items() if seconds <= HEARD_SECONDS]):
         return None
     newest = max(heard, key=lambda copy: copy.number)
-    sole_host = own_sole_host or max(copy.sole_host for copy in heard)
+    sole_host = max(copy.sole_host for copy in heard)
     return replace(newest, cramped_host=max(copy.cramped_host for copy in heard), sole_host=sole_host)
 
 

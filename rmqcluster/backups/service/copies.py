@@ -4,12 +4,13 @@ import logging
 import math
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 from rmqcluster.backups.deciding import copying
 from rmqcluster.backups.service.peers import VolumePeers
 from rmqcluster.backups.service.settings import BackupServiceSettings
+from rmqcluster.backups.storing.points import aside
 from rmqcluster.backups.storing.points.bound import Bound
 from rmqcluster.backups.storing.points.mirror import VolumeMirror
 from rmqcluster.backups.storing.points.repository import Repository
@@ -26,6 +27,7 @@ from rmqcluster.errors import RmqclusterError
 
 # Without a new point, a copy is compared with its source and its bound this often.
 ROUND_SECONDS = 60.0
+_ASIDE_UNCOPIED = "the points that another host has set aside are not copied"
 
 log = logging.getLogger("backup")
 
@@ -118,13 +120,23 @@ class VolumeCopies:
             return self._mirror.fit_aside(other_bytes)
         return 0
 
+    def sole_hosts(self) -> set[str]:
+        """Return the hosts that have reported, since the last `news`, that they have points which this one lacks."""
+        return {host for host, copy in list(self._peers.copies.items()) if copy.sole_host == host}
+
+    def copy_aside(self, hosts: Collection[str]) -> None:
+        """Copy what these hosts have set aside into the working instance's volume, from which all others copy it."""
+        with self._logging("fork", _ASIDE_UNCOPIED), ExitStack() as stack:
+            volumes = {host: stack.enter_context(closing(volume)) for host, volume in self._peers.reach().items()}
+            for host in sorted(volumes.keys() & hosts):
+                self._mirror.copy_aside(volumes[host])
+
     def news(self) -> tuple[bool, PointCopy | None]:
         """Return whether another host may copy this one's points, and the newest copy that one has reported."""
         self._serve()
-        sole_host = self._host if self._mirror.has_aside else ""
         now = self._monotonic()
         self._heard |= {host: (self._peers.copies.pop(host), now) for host in list(self._peers.copies)}
-        return self._peers.exist, copying.reported({copy: now - at for copy, at in self._heard.values()}, sole_host)
+        return self._peers.exist, copying.reported({copy: now - at for copy, at in self._heard.values()})
 
     def _copy(self, record: PointsRecord) -> None:
         if self._source is None or self._source[0] != record.instance:
@@ -138,8 +150,11 @@ class VolumeCopies:
             self._source = (record.instance, volume, Repository(volume, self._key))
         _, volume, source = self._source
         if newest := self._mirror.follow(source):
+            with self._logging("fork", _ASIDE_UNCOPIED):
+                self._mirror.copy_aside(volume)
             cramped_host = self._host if self.is_cramped else ""
-            sole_host = self._host if self._mirror.has_aside or self._mirror.has_more else ""
+            own, theirs = self._mirror.aside_names(), aside.manifest_names(volume)
+            sole_host = self._host if own - theirs or self._mirror.has_more else record.host if theirs - own else ""
             copy = PointCopy(self._host, newest.number, newest.at.timestamp(), cramped_host, sole_host)
             self._peers.tell_copied(volume, copy)
             self._say("source", f"keeping a copy of the points of {record.host}")

@@ -70,6 +70,9 @@ class BackupService:
             if self._monotonic() >= self._due_at:
                 with self._renewing():
                     self._attempt(token if is_requested else "")
+            if self._copies and (sole_hosts := self._copies.sole_hosts()):
+                with self._renewing():
+                    self._copies.copy_aside(sole_hosts)
             self._turn.note_copies(*self._copies.news() if self._copies else (False, None))
             self._turn.renew(self._access.swap)
         except TurnLost as error:

@@ -80,7 +80,7 @@ class PointCopy:
     number: int
     at: float
     cramped_host: str = ""  # one whose copy lacks earlier points, because its volume is full
-    sole_host: str = ""  # one with earlier points that the working one does not offer, so that nobody copies them
+    sole_host: str = ""  # one with earlier points that have not been copied
 
 
 @dataclass(frozen=True, slots=True)

@@ -288,12 +288,12 @@ def _uncopied(reading: _Reading, record: PointsRecord) -> Risk | None:
 
 
 def _left_behind(record: PointsRecord) -> Risk | None:
-    """Judge earlier local points that no host copies, since the working one lacks them or has set them aside."""
+    """Judge earlier local points that the working host lacks, or that it has set aside and no other has copied."""
     if not (record.copy and record.copy.sole_host):
         return None
     advice = Advice(
-        "keep that host until they have expired, within two weeks, or restore what you need of them first. "
-        "To see which have no copy: ",
+        "if this lasts, give the other hosts room and let them reach its port 15689, or keep it until those points "
+        "have expired, within two weeks. To see which have no copy: ",
         Command("backup list"),
     )
     text = f"host {record.copy.sole_host} has earlier restore points that are not copied, and may go with it"

@@ -62,11 +62,12 @@ def _has_expired(point: Cut, working: Place) -> bool:
 
 
 def _has_unoffered(world: World) -> bool:
-    """Tell whether any host has a point that the working one lacks, or has set aside."""
+    """Tell whether any host has a point that the working one lacks, or has set aside one that may be damaged."""
     working = world.ledger.points[-1].place
-    held = ((point, place) for place in world.places.values() for point in place.ever_held)
+    held = [(point, place.folders(point)) for place in world.places.values() for point in place.ever_held]
+    is_tampered = any(place.is_tampered for place in world.places.values())
     return any(
-        any(place.folders(point)) or (place.folders(point) and not is_whole(point, working)) for point, place in held
+        (is_tampered and any(folders)) or ("" in folders and not is_whole(point, working)) for point, folders in held
     )
 
 

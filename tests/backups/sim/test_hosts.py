@@ -5,7 +5,7 @@ import pytest
 from rmqcluster.backups.storing.points import checking
 from rmqcluster.backups.storing.points.objects import PACKS
 from rmqcluster.cluster.core.risks import RiskKind
-from tests.backups.sim.host_judge import is_whole
+from tests.backups.sim.host_judge import has_whole, is_whole
 from tests.backups.sim.judge import ROOMY_BYTES
 from tests.backups.sim.schedule import LIMIT_BYTES
 from tests.backups.sim.world import EVERY_SECONDS, World
@@ -111,6 +111,30 @@ def test_points_that_were_set_aside_are_named_and_give_way_before_the_bound_is_p
     assert len(world.ledger.points[-1].entries["orders"]) == 150
     assert world.places["b"].size() <= LIMIT_BYTES
     assert RiskKind.POINT_ROOM in world.status()[1]
+
+
+@pytest.mark.parametrize("lost_host", "ab")
+def test_the_point_that_a_failover_has_left_behind_is_copied_and_outlasts_any_host(world, lost_host):
+    orders = begin(world, 5, c=ROOMY_BYTES)
+    world.network.blocked.update("ab")
+    world.shop.publish("orders", 5)
+    orders += [("orders", entry.record) for entry in world.shop.queues["orders"].ready][5:]
+    world.run(MINUTE)
+    left_behind = world.ledger.points[-1]
+    world.stop("a")
+    world.shop.purge("orders")
+    world.run(2 * MINUTE)
+    world.network.blocked.clear()
+    world.start("a")
+    world.start("c")
+    world.run(3 * MINUTE)
+    assert world.status()[1] == {}
+    assert [has_whole(left_behind, place) for place in world.places.values()] == [True] * 3
+
+    world.wipe(lost_host)
+    outcome = world.restore(queues=("orders",))
+
+    assert (outcome.code, outcome.written) == (0, orders)
 
 
 def test_hosts_that_take_turns_do_not_put_off_the_warning_of_uncopied_points(world):

@@ -197,7 +197,7 @@ class World:
 
     def note_write(self, process: Process, place: Place, name: str) -> None:
         cluster = process.cluster.name
-        if place.limit_bytes and name.startswith(objects.PACKS):
+        if place.limit_bytes and f"{objects.PACKS}/" in name:
             used = place.size(objects.PACKS)
             require(used <= place.limit_bytes, "RP7", f"{place.name} has {used} bytes of packs")
         if f"{objects.POINTS}/" not in name or not place.is_mounted:

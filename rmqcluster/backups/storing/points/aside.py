@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from rmqcluster.backups.storing.points.objects import POINTS
 from rmqcluster.base.parallel import in_parallel
 from rmqcluster.destinations.storage import ReadableStorage, StorageFailed
 
@@ -41,6 +42,18 @@ class AsideStorage:
 def folders(volume: ReadableStorage) -> list[str]:
     """Return the folders with points that were set aside. Raises StorageFailed."""
     return sorted(match[1] for name in volume.list(ASIDE) if (match := _MARK_NAME.fullmatch(name)))
+
+
+def since(volume: ReadableStorage, folder: str) -> int | None:
+    """Return the running clock at which a folder was set aside, or None if its mark is missing or damaged."""
+    with suppress(ValueError):
+        return int(volume.get(folder + MARK) or b"")
+    return None
+
+
+def manifest_names(volume: ReadableStorage) -> set[str]:
+    """Return the names of the points that were set aside, which are the same on each host. Raises StorageFailed."""
+    return {name for folder in folders(volume) for name in volume.list(f"{folder}/{POINTS}")}
 
 
 def in_volumes(volumes: Sequence[ReadableStorage]) -> list[ReadableStorage]:

@@ -23,6 +23,7 @@ from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.destinations.directory_storage import DirectoryStorage
+from rmqcluster.destinations.storage import ReadableStorage
 from rmqcluster.errors import Busy
 
 
@@ -41,7 +42,6 @@ class VolumeMirror:
         note_cramped: Callable[[], None] = lambda: None,
     ) -> None:
         self.repository = Repository(storage, key)
-        self.has_aside = False  # as of the last `fit_aside`
         self.has_more = False  # than its source, as of the last `follow`
         self._storage = storage
         self._bound = bound
@@ -94,9 +94,7 @@ class VolumeMirror:
 
         Return the bytes that remain only for their sake.
         """
-        folders = aside.folders(self._storage)
-        self.has_aside = bool(folders)
-        if not folders:
+        if not (folders := aside.folders(self._storage)):
             return 0
         listing, sizes = self._upkeep.look()
         now = listing.points[-1].running_seconds if listing.points else 0
@@ -129,10 +127,65 @@ class VolumeMirror:
             counted |= found_sizes.keys() - found.sizes.keys()
         return kept_bytes
 
+    def aside_names(self) -> set[str]:
+        return aside.manifest_names(self._storage)
+
+    def copy_aside(self, volume: ReadableStorage) -> None:
+        """Copy the points that another host has set aside, unless they have expired or would crowd this volume."""
+        lacking = aside.manifest_names(volume) - self.aside_names()
+        for folder in sorted({name.rpartition(f"/{objects.POINTS}/")[0] for name in lacking}):
+            self._copy_folder(volume, folder)
+
+    def _copy_folder(self, volume: ReadableStorage, folder: str) -> None:
+        source = Repository(aside.AsideStorage(volume, folder), self.repository.key)
+        offered = source.listing()
+        theirs = _whole(source, offered)
+        listing, sizes = self._upkeep.look()
+        now = listing.points[-1].running_seconds if listing.points else 0
+        marks = (aside.since(each, folder) for each in (self._storage, volume))
+        since = next((mark for mark in marks if mark is not None), now)
+        expired = copying.leaving_aside(theirs, now - since, sum(theirs.sizes.values()), ()).going
+        wanted = [
+            manifest for manifest in offered.manifests if manifest.summary.number in theirs.needs.keys() - expired
+        ]
+        used_bytes = sum(sizes.values()) + self.fit_aside(sum(sizes.values()))
+        paths = self._pack_paths()
+        needed = {name for manifest in wanted for name in theirs.needs[manifest.summary.number]}
+        # With less room, the next point would only remove them again.
+        if (
+            not wanted
+            or used_bytes + 2 * sum(theirs.sizes[name] for name in needed - paths.keys()) > self._usable_bytes()
+        ):
+            return
+        self._storage.put(folder + aside.MARK, b"%d\n" % since)
+        self._storage.put(f"{folder}/{objects.LABEL}", objects.label(self.repository.key))
+        for manifest in reversed(wanted):
+            with suppress(Damaged):
+                for stored in _objects_of(source, manifest):
+                    self._copy_or_link(source, stored, f"{folder}/{stored.name}", paths)
+                self._storage.put(f"{folder}/{point_name(manifest.summary.number)}", source.manifest_bytes(manifest))
+
+    def _pack_paths(self) -> dict[str, str]:
+        """Return, for the name of each pack that this volume has in any repository, one of its paths."""
+        prefixes = ("", *(f"{folder}/" for folder in aside.folders(self._storage)))
+        return {
+            path.removeprefix(prefix): path
+            for prefix in prefixes
+            for path in self._storage.list(prefix + objects.PACKS)
+        }
+
+    def _copy_or_link(self, source: Repository, stored: Stored, path: str, paths: dict[str, str]) -> None:
+        """Give this volume an object under `path`, and note that in `paths`. Raises Damaged."""
+        if stored.name not in paths:
+            self._storage.put(path, source.reader.fetch(stored))
+        elif paths[stored.name] != path:
+            self._storage.duplicate(paths[stored.name], path)
+        paths[stored.name] = path
+
     def _since(self, folder: str, now: float) -> float:
         """Return the running clock at which a folder was set aside. If its mark is damaged, that begins again."""
-        with suppress(ValueError):
-            return int(self._storage.get(folder + aside.MARK) or b"")
+        if (since := aside.since(self._storage, folder)) is not None:
+            return since
         self._storage.put(folder + aside.MARK, b"%d\n" % now)
         return now
 
