@@ -246,7 +246,7 @@ def _weight(rescue: Rescue) -> tuple[bool, int]:
 
 def _what_happened(rescue: Rescue) -> str:
     queue = _names([rescue.queue])
-    when = in_both_zones(datetime.fromtimestamp(rescue.at, UTC))
+    when = in_both_zones(datetime.fromtimestamp((rescue.loss or rescue).at, UTC))
     if (loss := rescue.loss) is None:
         return f"{queue} had lost most of its {rescue.messages:,} messages by {when}"
     if not loss.node:

@@ -72,9 +72,7 @@ class Rescue:
     backup: Candidate | None  # None if the witness has none of them, or has expired
     loss: PlacedLoss | None  # None if only the counts suggest it
     witness: Candidate | None = None
-    second_best: Candidate | None = (
-        None  # the last backup to have read the queue, if the witness could not or may be gone
-    )
+    second_best: Candidate | None = None  # the last to have read the queue, if the witness could not or may be gone
 
     @property
     def messages(self) -> int:
@@ -252,7 +250,8 @@ def _listed_at(backup: Candidate, loss: PlacedLoss) -> int | None:
 def _each_message_once(found: Sequence[Rescue]) -> list[Rescue]:
     """Of several losses after one backup, leave it to the first. The others have removed messages that came later.
 
-    A disappearance is dropped if a broker has reported that deletion after all.
+    A disappearance is dropped if a broker has reported that deletion after all. Its time is by the service's clock, so
+    after another loss it gets that one's time, and counts as the same incident.
     """
 
     def order(rescue: Rescue) -> tuple[bool, bool, float, float]:
@@ -261,7 +260,7 @@ def _each_message_once(found: Sequence[Rescue]) -> list[Rescue]:
         return not loss.node, loss.kind is LossKind.DELETION, loss.index or 0, loss.at
 
     deleted: set[tuple[QueueName, int]] = set()
-    taken: set[tuple[QueueName, Candidate | None]] = set()
+    firsts: dict[tuple[QueueName, Candidate | None], Rescue] = {}
     result = []
     for rescue in sorted(found, key=order):
         assert rescue.loss is not None
@@ -270,8 +269,11 @@ def _each_message_once(found: Sequence[Rescue]) -> list[Rescue]:
             if not deleted.isdisjoint(replicas):
                 continue
             deleted |= replicas
-        result.append(replace(rescue, backup=None) if (rescue.queue, rescue.backup) in taken else rescue)
-        taken.add((rescue.queue, rescue.backup))
+        first = firsts.setdefault((rescue.queue, rescue.backup), rescue)
+        if first is rescue or rescue.backup is None:
+            result.append(rescue)
+        else:
+            result.append(replace(rescue, backup=None, at=rescue.at if rescue.loss.node else first.at))
     return result
 
 

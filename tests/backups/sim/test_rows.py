@@ -275,6 +275,16 @@ def test_a_queue_that_was_emptied_and_deleted_does_not_hide_a_smaller_purge(worl
     assert (world.restore(**UNDO).code, waiting(world.shop)) == (0, orders)
 
 
+def test_a_clock_that_is_ahead_does_not_part_a_purge_from_the_deletion_of_its_empty_queue(world):
+    world.skews["a"] = 90_000
+    orders = begin(world, 5)
+    world.shop.purge("orders")
+    world.shop.delete("orders")
+    world.run(2 * MINUTE)
+
+    assert (world.restore(**UNDO).code, waiting(world.shop)) == (0, orders)
+
+
 def copy_of(world, **options):
     world.shop.rows["parameters"] = [SHOVEL]
     orders = begin(world, 20)
