@@ -71,6 +71,12 @@ def _has_unoffered(world: World) -> bool:
     )
 
 
+def _is_room_untold(world: World) -> bool:
+    """Tell whether an instance has run out of room and has yet to reach the brokers. `check_removals` follows that up."""
+    records = (each.service._turn.record for each in world.instances if not each.is_dead)
+    return any(record and record.is_cramped for record in records)
+
+
 class HostJudge:
     """Call `watch` after each step of an instance, so that it sees everything that the status ever says."""
 
@@ -80,6 +86,7 @@ class HostJudge:
         self._warned = 0  # of a full volume, when that was last seen
         self._judged: tuple | None = None
         self._alone: dict[Cut, float] = {}  # since when each point has been on one host, without a warning
+        self._alone_at = 0.0  # when that was last looked at
         self._needed: dict[tuple[Cut, Place], int] = {}  # the whole copies of marked points, and when that was seen
 
     def watch(self, is_quiet: bool) -> None:
@@ -131,12 +138,15 @@ class HostJudge:
             # Only what the working host offers is copied. The status has to name a host that has more.
             is_offered = is_whole(saved, source)
             is_warned = risks.keys() & {RiskKind.POINT_COPIES, RiskKind.POINTS} and "that are not copied" in said.text
-            is_named = RiskKind.POINT_ROOM in risks or (not is_offered and is_warned)
+            is_named = RiskKind.POINT_ROOM in risks or (not is_offered and (is_warned or _is_room_untold(world)))
             require(len(holders) != 1 or is_named, "RP8", f"only {holders} has point {saved.number}: {said.text}")
 
     def _check_alone(self, is_warned: bool, text: str) -> None:
         """Require a warning of each sound point that has been on only one host for long, however old it is."""
         world = self._world
+        if world.now - self._alone_at > LATE_SECONDS:  # No point has come meanwhile, which was a warning too.
+            self._alone = {}
+        self._alone_at = world.now
         points = [] if is_warned else world.ledger.points
         holders = {point: _holders(point) for point in points if not _has_expired(point, points[-1].place)}
         # Only a host that runs can tell what it has.
