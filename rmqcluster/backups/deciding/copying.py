@@ -41,6 +41,10 @@ def _identities(points: Points) -> set[tuple[int, float]]:
     return {(point.number, point.at.timestamp()) for point in points}
 
 
+def _merged(own: Points, theirs: Points) -> Points:
+    return sorted({point.number: point for point in (*own, *theirs)}.values(), key=lambda point: point.number)
+
+
 def forked(own: Points, theirs: Points) -> set[int]:
     """Return the own points to set aside: those after the last common one, if the source has gone on without them."""
     common = max((number for number, _ in _identities(own) & _identities(theirs)), default=0)
@@ -56,7 +60,7 @@ def plan(own: Holdings, source: Holdings, usable_bytes: int, needed: Collection[
     The own newest point stays until a later one has arrived, unless that one fits only in its place.
     """
     offered = {point.number for point in source.points}
-    points = sorted({point.number: point for point in (*own.points, *source.points)}.values(), key=lambda p: p.number)
+    points = _merged(own.points, source.points)
     if not points:
         return CopyPlan(frozenset(), ())
     newest, held = points[-1], {point.number for point in own.points}
@@ -97,7 +101,8 @@ def leaving_aside(aside: Holdings, elapsed_seconds: float, room_bytes: int, need
 
 def has_more(own: Points, theirs: Points) -> bool:
     """Tell whether a copy keeps points that its source lacks, and which therefore nobody copies."""
-    return bool({point.number for point in own} - {point.number for point in theirs} - expiry.expired(own))
+    expired = expiry.expired(_merged(own, theirs))
+    return bool({point.number for point in own} - {point.number for point in theirs} - expired)
 
 
 def reported(ages: Mapping[PointCopy, float]) -> PointCopy | None:

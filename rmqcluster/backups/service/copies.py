@@ -6,12 +6,13 @@ import shutil
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
 
 from rmqcluster.backups.deciding import copying
 from rmqcluster.backups.service.peers import VolumePeers
 from rmqcluster.backups.service.settings import BackupServiceSettings
 from rmqcluster.backups.storing.points import aside
-from rmqcluster.backups.storing.points.bound import Bound
+from rmqcluster.backups.storing.points.bound import Bound, PointTooLarge
 from rmqcluster.backups.storing.points.mirror import VolumeMirror
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.backups.storing.points.upkeep import NeededStamps
@@ -149,15 +150,24 @@ class VolumeCopies:
                 raise StorageFailed(f"its backup service does not answer. Let this host reach its port {piped.PORT}")
             self._source = (record.instance, volume, Repository(volume, self._key))
         _, volume, source = self._source
-        if newest := self._mirror.follow(source):
+        try:
+            newest = self._mirror.follow(source)
+        except PointTooLarge:
+            self._note_cramped()
+            self._report(record.host, volume, PointCopy(self._host, 0, 0))
+            raise
+        if newest:
             with self._logging("fork", _ASIDE_UNCOPIED):
                 self._mirror.copy_aside(volume)
-            cramped_host = self._host if self.is_cramped else ""
-            own, theirs = self._mirror.aside_names(), aside.manifest_names(volume)
-            sole_host = self._host if own - theirs or self._mirror.has_more else record.host if theirs - own else ""
-            copy = PointCopy(self._host, newest.number, newest.at.timestamp(), cramped_host, sole_host)
-            self._peers.tell_copied(volume, copy)
+            self._report(record.host, volume, PointCopy(self._host, newest.number, newest.at.timestamp()))
             self._say("source", f"keeping a copy of the points of {record.host}")
+
+    def _report(self, working_host: str, volume: PipedStorage, copy: PointCopy) -> None:
+        """Tell the working instance of this copy, of any lack of room, and of earlier points that one of us lacks."""
+        own, theirs = self._mirror.aside_names(), aside.manifest_names(volume)
+        sole_host = self._host if own - theirs or self._mirror.has_more else working_host if theirs - own else ""
+        cramped_host = self._host if self.is_cramped else ""
+        self._peers.tell_copied(volume, replace(copy, cramped_host=cramped_host, sole_host=sole_host))
 
     def _note_cramped(self) -> None:
         self._cramped_at = self._monotonic()

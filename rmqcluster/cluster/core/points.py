@@ -77,7 +77,7 @@ class PointCopy:
     """The newest local point that is whole on a second host."""
 
     host: str
-    number: int
+    number: int  # 0 from a host that has no room for the newest
     at: float
     cramped_host: str = ""  # one whose copy lacks earlier points, because its volume is full
     sole_host: str = ""  # one with earlier points that have not been copied

@@ -172,7 +172,8 @@ def _hosts(reading: _Reading, record: PointsRecord, point: PointStatus) -> str:
     """Say on which hosts the newest local points are."""
     if point.also_on:
         return f"on hosts {point.place} and {point.also_on}"
-    if record.copy and not reading.is_uncopied(record):  # A host that has stopped copying may be gone.
+    # A host that has stopped copying may be gone.
+    if record.copy and record.copy.number and not reading.is_uncopied(record):
         earlier = duration(reading.age(record.copy.at) or 0)
         return f"on host {point.place} ({record.copy.host} has that of {earlier} ago)"
     return f"only on host {point.place}"

@@ -293,7 +293,9 @@ class TestLocalPoints:
 
         assert (purge("orders", "--yes").kinds, api.purged) == ([], {"orders": 9})
 
-    def test_the_wait_for_a_lost_standby_ends_with_a_warning_and_is_left_out_once_that_is_known(self, world, api, purge):
+    def test_the_wait_for_a_lost_standby_ends_with_a_warning_and_is_left_out_once_that_is_known(
+        self, world, api, purge
+    ):
         api.member_hosts = "ab"
         world.boot("a", "b")
         world.run(95)

@@ -93,7 +93,8 @@ def test_a_copy_leaves_the_room_that_the_members_alarms_demand(world, monkeypatc
     with caplog.at_level("INFO"):
         world.run(140)
 
-    assert (world.numbers("a"), world.numbers("b"), world.record.copy) == ([1, 2, 3], [], None)
+    assert (world.numbers("a"), world.numbers("b")) == ([1, 2, 3], [])
+    assert (world.record.copy.number, world.record.copy.cramped_host) == (0, "b")
     assert "the points of a are not copied" in caplog.text
 
 

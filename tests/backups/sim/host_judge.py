@@ -71,12 +71,6 @@ def _has_unoffered(world: World) -> bool:
     )
 
 
-def _is_room_untold(world: World) -> bool:
-    """Tell whether an instance has run out of room and has yet to reach the brokers. `check_removals` follows that up."""
-    records = (each.service._turn.record for each in world.instances if not each.is_dead)
-    return any(record and record.is_cramped for record in records)
-
-
 class HostJudge:
     """Call `watch` after each step of an instance, so that it sees everything that the status ever says."""
 
@@ -130,6 +124,8 @@ class HostJudge:
         for place in (source, copy):
             is_true = is_whole(point, place) or _is_harmed(point, place, point.began)
             require(is_true, "RP12", f"{place.name} lacks point {point.number}: {said.text}")
+        # An attempt that fails may have made room too, which only a later one can tell. `check_removals` requires that.
+        is_next_due = world.now - point.seconds > EVERY_SECONDS
         for loss in world.ledger.losses if world.shop.places_losses else ():
             saved = loss.is_known and loss.order < point.began and judge.saved_before(world, loss)
             if not saved or any(_is_harmed(saved, place, point.began) for place in (source, copy)):
@@ -138,7 +134,7 @@ class HostJudge:
             # Only what the working host offers is copied. The status has to name a host that has more.
             is_offered = is_whole(saved, source)
             is_warned = risks.keys() & {RiskKind.POINT_COPIES, RiskKind.POINTS} and "that are not copied" in said.text
-            is_named = RiskKind.POINT_ROOM in risks or (not is_offered and (is_warned or _is_room_untold(world)))
+            is_named = RiskKind.POINT_ROOM in risks or (not is_offered and (is_warned or is_next_due))
             require(len(holders) != 1 or is_named, "RP8", f"only {holders} has point {saved.number}: {said.text}")
 
     def _check_alone(self, is_warned: bool, text: str) -> None:

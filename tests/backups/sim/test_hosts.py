@@ -46,6 +46,14 @@ def test_the_status_warns_of_a_standby_that_has_no_room_for_the_point_before_a_p
     assert "the local volume of host b is full" in world.status()[1][RiskKind.POINT_ROOM].text
 
 
+def test_the_status_names_a_standby_that_has_no_room_for_any_point(world):
+    begin(world, 150, b=LIMIT_BYTES // 2)
+
+    said, risks = world.status()
+    assert "only on host a" in said.text
+    assert "the local volume of host b is full" in risks[RiskKind.POINT_ROOM].text
+
+
 @pytest.mark.parametrize("skew_seconds", [0, 3600])
 def test_the_status_stops_counting_on_a_host_that_no_longer_copies(world, skew_seconds):
     world.skews["a"] = skew_seconds

@@ -59,12 +59,13 @@ class VolumeMirror:
         theirs = _whole(source, listing)
         self._set_aside(listing.points)  # A point that is damaged there is no fork.
         wanted = self._make_room(theirs)
+        own, sizes = self._upkeep.look()
+        self.has_more = copying.has_more(own.points, theirs.points)
         if theirs.points and not wanted:
             raise PointTooLarge(
                 f"the newest point does not fit into the {size_in_words(self._usable_bytes())} that {self._storage} "
                 "has for points. Make room on that disk, or raise BACKUP_LOCAL_LIMIT"
             )
-        own, sizes = self._upkeep.look()
         if wanted and not own.is_labelled:
             self._storage.put(objects.LABEL, objects.label(self.repository.key))  # `look` refuses another key's.
         offered = {manifest.summary.number: manifest for manifest in listing.manifests}
@@ -78,7 +79,6 @@ class VolumeMirror:
                     self._storage.put(point_name(number), source.manifest_bytes(offered[number]))
                 arrived.append(offered[number].summary)
         self.fit_aside(sum(sizes.values()))
-        self.has_more = copying.has_more(self.repository.listing().points, theirs.points)
         return max(arrived, key=lambda point: point.number, default=None)
 
     def tidy(self) -> None:
