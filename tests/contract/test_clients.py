@@ -44,7 +44,8 @@ def test_a_purge_and_a_deletion_can_be_traced_with_their_account_and_count(broke
 def test_a_loss_has_the_id_of_its_queue_and_a_purge_its_place_in_the_log(broker):
     def places():
         known = purge_detector.known_losses(broker.ctl.read_json)
-        return {(loss.kind, loss.replicas, loss.index) for loss in known if loss.queue == "placed"}
+        placed = (loss for loss in known if loss.queue == "placed")
+        return {(loss.kind, loss.replicas, loss.index if loss.kind == "purge" else None) for loss in placed}
 
     def of_replica(expression):
         found = 'hd([rmqcluster_ra:name(Q) || Q <- rabbit_amqqueue:list(), element(4, element(2, Q)) =:= <<"placed">>])'
@@ -65,6 +66,25 @@ def test_a_loss_has_the_id_of_its_queue_and_a_purge_its_place_in_the_log(broker)
         channel.queue_delete("placed")
 
     broker.shows({("purge", (replica,), applied + 1), ("deletion", (replica,), None)}, places)
+
+
+def test_a_deletion_is_placed_behind_all_messages_unless_its_log_is_gone_too_soon(broker):
+    def indexes():
+        known = purge_detector.known_losses(broker.ctl.read_json)
+        return [loss.index for loss in known if loss.queue.startswith("ending")]
+
+    if not MESSAGE_BACKUPS.works_on(broker.value("list_to_binary(rabbit_misc:version())")):
+        pytest.skip("messages are saved only from 4.2 on")
+    names = [f"ending{number}" for number in range(6)]
+    with broker.channel() as channel:
+        for name in names:
+            fill(channel, name, "quorum", 20)
+        trace_losses(broker)
+        for name in names:
+            channel.queue_delete(name)
+
+    broker.shows(len(names), lambda: len(indexes()))
+    assert 20 < min(filter(None, indexes())) < 30
 
 
 def test_refused_logins_and_declarations_can_be_counted(broker):

@@ -152,7 +152,7 @@ class _Chooser:
         losses = [rescue for rescue in self.found if rescue.queue in queues]
         named = [rescue for rescue in losses if rescue.loss and int(rescue.at) == until.timestamp()]
         if any(rescue.backup for rescue in named) or (named and not _of_second(self.backups, until)):
-            return self._before(named, queues)
+            return self._before(named, queues, _of_second(self.backups, until))
         is_too_early = all(backup.at > until for backup in self.backups)
         if self.begun and (self.begun.at <= until or is_too_early) and not _of_second(self.backups, until):
             return self._continued(self.begun, queues)  # The backup that this time chose may have expired since.
@@ -178,11 +178,13 @@ class _Chooser:
         if not self.found and _total(fullest, queues) > 2 * _total(offered, queues):
             yield f"note: another backup has far more. {self._instead(fullest, queues)}"
 
-    def _before(self, losses: Sequence[Rescue], queues: Collection[QueueName]) -> BackupOffer:
+    def _before(
+        self, losses: Sequence[Rescue], queues: Collection[QueueName], chosen: Collection[Candidate] = ()
+    ) -> BackupOffer:
         """Offer the backup from before the largest loss of the latest incident.
 
         A queue that was purged may be purged again or deleted, and the few messages that came between are not the ones
-        that are missed.
+        that are missed. A backup that may have none of the lost messages is offered only if it was `chosen` by its time.
         """
         last = losses[-1]
         incident = [
@@ -213,9 +215,16 @@ class _Chooser:
                 f"{_what_happened(rescue)}, and {why}. {self._instead(other, queues)}\n"
                 "Those may have been consumed long ago"
             )
+        if rescue.may_miss_all and rescue.backup not in (self.begun, *chosen):
+            raise refusal(
+                f"{_what_happened(rescue)}, all of which may have come after the last backup before that. "
+                f"{self._instead(rescue.backup, queues)}\nThose may have been consumed meanwhile"
+            )
         lines = [f"{_what_happened(rescue)}. This is the last backup from before that."]
-        if rescue.loss and (later := (rescue.loss.messages or 0) - rescue.messages) > 0:
+        if (later := ((rescue.loss and rescue.loss.messages) or 0) - rescue.messages) > 0:
             lines.append(f"note: at least {later:,} of those messages came after it, and cannot be restored")
+        if rescue.missed > max(0, later):
+            lines.append(f"note: up to {rescue.missed:,} of those messages may have come after it, and stay lost")
         if rescue.doubtful:
             lines.append(f"note: up to {rescue.doubtful:,} of its messages may have been consumed, and come again")
         unsaved = [other for other in incident if other.backup is None]

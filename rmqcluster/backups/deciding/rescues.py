@@ -83,13 +83,29 @@ class Rescue:
         return self.backup or self.second_best
 
     @property
-    def doubtful(self) -> int:
-        """At most how many of the backup's messages this loss has not removed, since consumers had got them."""
+    def later_entries(self) -> int | None:
+        """The entries of the queue's log between the backup and the loss, each of which may be a new message."""
         listed_at = _listed_at(self.backup, self.loss) if self.backup and self.loss else None
         if self.loss is None or self.loss.index is None or listed_at is None:
-            return self.messages
-        later_entries = self.loss.index - listed_at - 1  # Each of them may have been a new message.
-        return max(0, self.messages - max(0, (self.loss.messages or 0) - later_entries))
+            return None
+        return max(0, self.loss.index - listed_at - 1)
+
+    @property
+    def missed(self) -> int:
+        """At most how many of the removed messages the backup lacks, since they came later."""
+        removed = (self.loss and self.loss.messages) or 0
+        return removed if self.later_entries is None else min(removed, self.later_entries)
+
+    @property
+    def doubtful(self) -> int:
+        """At most how many of the backup's messages this loss has not removed, since consumers had got them."""
+        removed = (self.loss and self.loss.messages) or 0
+        return max(0, self.messages - (removed - self.missed))
+
+    @property
+    def may_miss_all(self) -> bool:
+        """Whether the log shows so much traffic that all the removed messages may have come after the backup."""
+        return self.later_entries is not None and self.loss is not None and self.missed == self.loss.messages
 
 
 def as_seen_by(own_ids: Collection[str], backups: Iterable[Candidate]) -> list[Candidate]:

@@ -154,20 +154,20 @@ class VolumeCopies:
             newest = self._mirror.follow(source)
         except PointTooLarge:
             self._note_cramped()
-            self._report(record.host, volume, PointCopy(self._host, 0, 0))
+            self._report(volume, PointCopy(self._host, 0, 0))
             raise
         if newest:
+            sole_host = record.host
             with self._logging("fork", _ASIDE_UNCOPIED):
-                self._mirror.copy_aside(volume)
-            self._report(record.host, volume, PointCopy(self._host, newest.number, newest.at.timestamp()))
+                sole_host = "" if self._mirror.copy_aside(volume) else sole_host
+            self._report(volume, PointCopy(self._host, newest.number, newest.at.timestamp(), sole_host=sole_host))
             self._say("source", f"keeping a copy of the points of {record.host}")
 
-    def _report(self, working_host: str, volume: PipedStorage, copy: PointCopy) -> None:
-        """Tell the working instance of this copy, of any lack of room, and of earlier points that one of us lacks."""
-        own, theirs = self._mirror.aside_names(), aside.manifest_names(volume)
-        sole_host = self._host if own - theirs or self._mirror.has_more else working_host if theirs - own else ""
-        cramped_host = self._host if self.is_cramped else ""
-        self._peers.tell_copied(volume, replace(copy, cramped_host=cramped_host, sole_host=sole_host))
+    def _report(self, volume: PipedStorage, copy: PointCopy) -> None:
+        """Tell the working instance of this copy, of any lack of room, and of earlier points that it lacks."""
+        if self._mirror.aside_names() - aside.manifest_names(volume) or self._mirror.has_more:
+            copy = replace(copy, sole_host=self._host)
+        self._peers.tell_copied(volume, replace(copy, cramped_host=self._host if self.is_cramped else ""))
 
     def _note_cramped(self) -> None:
         self._cramped_at = self._monotonic()

@@ -86,7 +86,8 @@ class Cluster:
 
     def delete(self, name: str) -> None:
         if queue := self.queues.pop(name, None):
-            self._lose(name, "deletion", queue, queue.ready + queue.held)
+            place = {"index": queue.index + 1} if queue.has_leader else {}
+            self._lose(name, "deletion", queue, queue.ready + queue.held, **place)
 
     def restart(self) -> None:
         """All brokers stop at once, and so forget the losses."""
@@ -254,6 +255,7 @@ class Brokers:
         unread = [row for row in rows if not continues or row[0].index > job["read_to"]]
         self._listed[job["number"]] = name, queue, applied, unread
         self.cut.listed[name] = self._ledger.next()
+        self.cut.indexes[name] = queue.index
         self.cut.entries[name] = [entry for entry, _ in rows]
         listing = {"replica": queue.replica, "read_to": applied}
         if continues and job["read_to"] == applied:

@@ -159,6 +159,7 @@ def check_choice(
             is_found = _is_undone(cluster, wanted, queue) or (
                 is_named and (is_replaced or _unplaced_gaps(world, wanted, queue))
             )
+            is_found = is_found or _is_rightly_unsure(world, known, outcome)
             require(is_found, "RP10", f"point {wanted.number} was not found: {outcome.said}")
         return
     earlier_own = any(
@@ -185,8 +186,21 @@ def check_choice(
         require(undone, "RP10", f"point {point.number} is not the last one before any loss: {outcome.said}")
     removed = set().union(*(loss.removed for loss in losses))
     consumed = sum(entry not in removed for entry in entries)
+    if is_exact and named[1] != "had disappeared" and all(loss.row and "index" in loss.row for loss in losses):
+        require(consumed < len(entries), "RP10", f"only consumed messages come back: {outcome.said}")
     announced = int(match[1].replace(",", "")) if (match := _DOUBTFUL.search(outcome.said)) else 0
     require(consumed <= announced, "RP10", f"{consumed} consumed messages come back: {outcome.said}")
+
+
+def _is_rightly_unsure(world: World, losses: list[Loss], outcome: Outcome) -> bool:
+    """Tell whether a refusal names a point after which the log has as many entries as a loss has removed messages."""
+    return any(
+        f"in the point of {_moment(point.stamp)}, type" in outcome.said
+        and loss.row.get("index", 0) - point.indexes.get(loss.queue, math.inf) > (loss.row["messages"] or math.inf)
+        for loss in losses
+        for point in world.ledger.points
+        if "all of which may have come after" in outcome.said
+    )
 
 
 def _unplaced_gaps(world: World, point: Cut, queue: str) -> set[Cut]:

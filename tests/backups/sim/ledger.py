@@ -36,6 +36,7 @@ class Cut:
     began: int
     ended: int = 0  # when it last asked the brokers anything but to renew its turn
     listed: dict[str, int] = field(default_factory=dict)  # when each queue was listed
+    indexes: dict[str, int] = field(default_factory=dict)  # that its log had reached then
     entries: dict[str, list[Entry]] = field(default_factory=dict)
     # The rest is set once its manifest has arrived.
     place: object = None

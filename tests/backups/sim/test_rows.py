@@ -177,6 +177,29 @@ def test_a_clock_that_is_behind_does_not_make_a_loss_of_consumed_messages(world)
     assert (world.restore(**UNDO).code, waiting(world.shop)) == (0, orders)
 
 
+@pytest.mark.parametrize("loss", ["purge", "delete"])
+def test_a_consumed_batch_comes_back_only_on_request_if_the_next_one_was_lost(world, loss):
+    consumed = begin(world, 20)
+    world.shop.consume("orders", 20)
+    world.shop.publish("orders", 12)
+    getattr(world.shop, loss)("orders")
+
+    refused = world.restore(**UNDO)
+
+    assert (refused.code, refused.written) == (1, [])
+    assert "with 12 messages, all of which may have come after the last backup" in refused.said
+    assert (world.restore(at=utc(world.ledger.points[0].stamp), **UNDO).code, waiting(world.shop)) == (0, consumed)
+
+
+def test_the_plan_says_how_many_of_the_purged_may_have_come_after_the_point(world):
+    begin(world, 20)
+    world.shop.consume("orders", 8)
+    world.shop.publish("orders", 4)
+    world.shop.purge("orders")
+
+    assert "up to 5 of those messages may have come after it" in world.restore(plan=True, **UNDO).said
+
+
 def test_the_plan_says_how_many_may_have_been_consumed_between_point_and_purge(world):
     begin(world, 20)
     world.shop.consume("orders", 8)

@@ -130,13 +130,13 @@ class VolumeMirror:
     def aside_names(self) -> set[str]:
         return aside.manifest_names(self._storage)
 
-    def copy_aside(self, volume: ReadableStorage) -> None:
-        """Copy the points that another host has set aside, unless they have expired or would crowd this volume."""
+    def copy_aside(self, volume: ReadableStorage) -> bool:
+        """Copy the points that another host has set aside. Tell whether all are here that have not expired."""
         lacking = aside.manifest_names(volume) - self.aside_names()
-        for folder in sorted({name.rpartition(f"/{objects.POINTS}/")[0] for name in lacking}):
-            self._copy_folder(volume, folder)
+        folders = sorted({name.rpartition(f"/{objects.POINTS}/")[0] for name in lacking})
+        return not [folder for folder in folders if not self._copy_folder(volume, folder)]
 
-    def _copy_folder(self, volume: ReadableStorage, folder: str) -> None:
+    def _copy_folder(self, volume: ReadableStorage, folder: str) -> bool:
         source = Repository(aside.AsideStorage(volume, folder), self.repository.key)
         offered = source.listing()
         theirs = _whole(source, offered)
@@ -145,25 +145,25 @@ class VolumeMirror:
         marks = (aside.since(each, folder) for each in (self._storage, volume))
         since = next((mark for mark in marks if mark is not None), now)
         expired = copying.leaving_aside(theirs, now - since, sum(theirs.sizes.values()), ()).going
-        wanted = [
-            manifest for manifest in offered.manifests if manifest.summary.number in theirs.needs.keys() - expired
-        ]
+        present = self._storage.below(folder).list(objects.POINTS)
+        numbers = {number for number in theirs.needs.keys() - expired if point_name(number) not in present}
+        if not numbers:
+            return True
         used_bytes = sum(sizes.values()) + self.fit_aside(sum(sizes.values()))
         paths = self._pack_paths()
-        needed = {name for manifest in wanted for name in theirs.needs[manifest.summary.number]}
+        coming = {name for number in numbers for name in theirs.needs[number]} - paths.keys()
         # With less room, the next point would only remove them again.
-        if (
-            not wanted
-            or used_bytes + 2 * sum(theirs.sizes[name] for name in needed - paths.keys()) > self._usable_bytes()
-        ):
-            return
+        if used_bytes + 2 * sum(theirs.sizes[name] for name in coming) > self._usable_bytes():
+            return False
         self._storage.put(folder + aside.MARK, b"%d\n" % since)
         self._storage.put(f"{folder}/{objects.LABEL}", objects.label(self.repository.key))
-        for manifest in reversed(wanted):
+        for manifest in (each for each in reversed(offered.manifests) if each.summary.number in numbers):
             with suppress(Damaged):
                 for stored in _objects_of(source, manifest):
                     self._copy_or_link(source, stored, f"{folder}/{stored.name}", paths)
                 self._storage.put(f"{folder}/{point_name(manifest.summary.number)}", source.manifest_bytes(manifest))
+                numbers.remove(manifest.summary.number)
+        return not numbers
 
     def _pack_paths(self) -> dict[str, str]:
         """Return, for the name of each pack that this volume has in any repository, one of its paths."""

@@ -105,9 +105,10 @@ called(Pid, {_, handle_http_req, [_, _, _, _, _, User, _, _]}, _, State) -> purg
 called(Pid, {rabbit_amqqueue, purge, _}, _, State) -> purges_for(Pid, <<"rabbitmqctl">>, State);
 called(Pid, {_, purge, [Queue]}, At, #{accounts := Accounts, calls := Calls} = State) ->
     Loss = loss(purge, Queue, maps:get(Pid, Accounts, <<>>), At),
-    State#{accounts := maps:remove(Pid, Accounts), calls := Calls#{Pid => {Loss, reliable, examiner(Queue)}}};
+    State#{accounts := maps:remove(Pid, Accounts), calls := Calls#{Pid => {Loss, reliable, examiner(purge, Queue)}}};
 called(Pid, {Type, delete, [Queue, _, _, Account]}, At, #{calls := Calls} = State) ->
-    State#{calls := Calls#{Pid => {loss(deletion, Queue, Account, At), count_of(Type, Queue), examiner(Queue)}}}.
+    Loss = loss(deletion, Queue, Account, At),
+    State#{calls := Calls#{Pid => {Loss, count_of(Type, Queue), examiner(deletion, Queue)}}}.
 
 purges_for(Pid, Account, #{accounts := Accounts} = State) -> State#{accounts := Accounts#{Pid => Account}}.
 
@@ -139,13 +140,14 @@ count_of(_, Queue) ->
 
 %% Starts a process that asks about the queue while that exists, and completes the loss once the call has returned.
 %% A backup is put in order with the loss by `replicas` and `index`. What cannot be found out is left out.
-examiner(Queue) ->
+examiner(Kind, Queue) ->
     spawn(fun() ->
         Type = amqqueue:get_type(Queue),
+        End = try end_of_log(Kind, Type, Queue) catch _:_ -> #{} end,
         Facts = try facts(Type, Queue) catch _:_ -> #{} end,
         receive
-            {lost, #{kind := Kind} = Loss} ->
-                Place = try place(Kind, Type, Queue) catch _:_ -> #{} end,
+            {lost, Loss} ->
+                Place = try maps:merge(End, place(Kind, Type, Queue)) catch _:_ -> #{} end,
                 rmqcluster_purges ! {examined, maps:merge(Loss, maps:merge(Facts, Place))};
             nothing_lost -> ok
         after kept_ms() -> ok
@@ -168,6 +170,13 @@ facts(rabbit_quorum_queue, Queue) ->
     end,
     #{replicas => [erlang:crc32(Id) || Id <- Ids, is_binary(Id)]};
 facts(_, _) -> #{}.
+
+%% A deletion takes the log with it, so this has to be asked first.
+end_of_log(deletion, rabbit_quorum_queue, Queue) ->
+    {_, Node} = Leader = amqqueue:get_pid(Queue),
+    #{state := leader, last_index := Index} = erpc:call(Node, ra, key_metrics, [Leader], answer_ms()),
+    #{index => Index + 1};
+end_of_log(_, _, _) -> #{}.
 
 place(purge, rabbit_quorum_queue, Queue) ->
     {ok, _, {Name, Node}} = ra:members(amqqueue:get_pid(Queue), answer_ms()),

@@ -33,4 +33,4 @@ class PlacedLoss(QueueLoss):
     """A loss with its place in the queue's history, which puts it in order with backups."""
 
     replicas: tuple[int, ...] = ()  # their ids, of which a queue that is declared again has none; empty if unknown
-    index: int | None = None  # of a purge in a quorum queue's log; None if unknown
+    index: int | None = None  # its place in a quorum queue's log; None if unknown
