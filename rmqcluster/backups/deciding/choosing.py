@@ -151,10 +151,11 @@ class _Chooser:
         # A notification names a loss by its second, on another clock than that of the backups.
         losses = [rescue for rescue in self.found if rescue.queue in queues]
         named = [rescue for rescue in losses if rescue.loss and int(rescue.at) == until.timestamp()]
-        if any(rescue.backup for rescue in named) or (named and not _of_second(self.backups, until)):
-            return self._before(named, queues, _of_second(self.backups, until))
+        exact = _of_second(self.backups, until)
+        if any(rescue.backup for rescue in named) or (named and not exact and not self.begun):
+            return self._before(named, queues, exact)
         is_too_early = all(backup.at > until for backup in self.backups)
-        if self.begun and (self.begun.at <= until or is_too_early) and not _of_second(self.backups, until):
+        if self.begun and (self.begun.at <= until or is_too_early) and not exact:
             return self._continued(self.begun, queues)  # The backup that this time chose may have expired since.
         backup = last_until(self.backups, until)
         if _total(backup, queues):

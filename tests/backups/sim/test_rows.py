@@ -64,6 +64,21 @@ def test_a_restore_is_continued_although_its_time_would_now_choose_another_point
     assert (outcome.code, waiting(world.shop)) == (0, orders), outcome.said
 
 
+def test_a_restore_is_continued_although_its_time_now_names_only_a_loss(world):
+    orders = begin(world, 30)
+    world.shop.purge("orders")
+    world.run(MINUTE - 1)
+    world.shop.publish("orders", 1)
+    world.shop.delete("orders")
+    world.run(1)
+    at, command = utc(world.ledger.points[-1].stamp), world.command()
+    command.at_step("write", command.kill, 1)
+    assert world.restore(command, at=at, **UNDO).code is None
+    world.run(10 * MINUTE)
+
+    assert (world.restore(at=at, **UNDO).code, waiting(world.shop)) == (0, orders)
+
+
 def test_a_rehearsal_keeps_its_point_for_as_long_as_it_runs(world):
     begin(world, 1)
     world.shop.publish("orders", 30)
