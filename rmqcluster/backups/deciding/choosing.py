@@ -185,7 +185,7 @@ class _Chooser:
         """Offer the backup from before the largest loss of the latest incident.
 
         A queue that was purged may be purged again or deleted, and the few messages that came between are not the ones
-        that are missed. A backup that may have none of the lost messages is offered only if it was `chosen` by its time.
+        that are missed. A backup that may have none of those is offered only if it was `chosen` by its time.
         """
         last = losses[-1]
         incident = [

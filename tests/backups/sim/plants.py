@@ -79,7 +79,9 @@ PLANTS = {
     "a copy ignores its bound": Plant(VolumeMirror._make_room, "usable_bytes - reserved_bytes", "10**9"),
     "what is set aside takes no room": Plant(PointWriter.__init__, "fit_aside or (", "("),
     "a cramped copy is silent": Plant(VolumeCopies._report, "if self.is_cramped", "if False"),
-    "uncopied earlier points are not named": Plant(VolumeCopies._report, "self._mirror.aside_names() - aside.manifest_names(volume) or ", ""),
+    "uncopied earlier points are not named": Plant(
+        VolumeCopies._report, "self._mirror.aside_names() - aside.manifest_names(volume) or ", ""
+    ),
     "what is set aside is not copied": Plant(VolumeCopies.sole_hosts, "copy.sole_host == host", "False"),
     "uncopied earlier points are no warning": Plant(status.risks, " or _left_behind(record)", ""),
     "a lost host's report holds": Plant(copying.reported, " if seconds <= HEARD_SECONDS", ""),
