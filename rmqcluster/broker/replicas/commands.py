@@ -50,6 +50,7 @@ _IN_TRANSITION = {"booting": "booting", "core_started": "booting", "stopping": "
 _PROGRESS_SECONDS = 20.0
 
 _LEADERS = Modules("rmqcluster_leaders")
+_DEPARTURE = Modules("rmqcluster_departure")
 _REPLICAS = Modules("rmqcluster_replicas")
 RESTART_REPLICAS = _REPLICAS.call("restart_stopped")
 
@@ -262,7 +263,7 @@ class Replicas:
         clients stay connected. It does not wait for the new leaders: a replica that lags refuses, and the queue then
         elects another. It also stops the broker's statistics handler, which would otherwise delay the stop.
         """
-        self._tools.eval_json(_LEADERS.call("give_up"), deadline_seconds=seconds)
+        self._tools.eval_json(_DEPARTURE.call("give_up"), deadline_seconds=seconds)
 
     def has_unnamed_links(self) -> bool:
         """Tell whether this member runs links of federated exchanges in a cluster that has no name."""
