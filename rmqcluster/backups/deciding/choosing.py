@@ -226,11 +226,19 @@ class _Chooser:
             lines.append(f"note: at least {later:,} of those messages came after it, and cannot be restored")
         if rescue.missed > max(0, later):
             lines.append(f"note: up to {rescue.missed:,} of those messages may have come after it, and stay lost")
-        if rescue.doubtful:
-            lines.append(f"note: up to {rescue.doubtful:,} of its messages may have been consumed, and come again")
+        if doubts := self._doubts(rescue.backup, queues):
+            whose = f", in {_names(doubts.keys())}," if len(queues) > 1 else ""
+            doubtful = sum(doubts.values())
+            lines.append(f"note: up to {doubtful:,} of its messages{whose} may have been consumed, and come again")
         unsaved = [other for other in incident if other.backup is None]
         lines += [f"note: {_what_happened(other)}, which cannot be restored" for other in unsaved[-NOTES_MAX:]]
         return BackupOffer(rescue.backup, tuple(lines))
+
+    def _doubts(self, backup: Candidate, queues: Collection[QueueName]) -> dict[QueueName, int]:
+        """Return at most how many of each queue's messages in this backup no loss has removed, where there are any."""
+        doubts = {queue: backup.count(queue) or 0 for queue in queues}
+        doubts |= {each.queue: each.doubtful for each in self.found if each.backup is backup and each.queue in queues}
+        return {queue: count for queue, count in doubts.items() if count}
 
     def _continued(self, backup: Candidate, queues: Collection[QueueName]) -> BackupOffer:
         return BackupOffer(backup, (f"A restore of {_names(queues)} from this backup is unfinished.",))

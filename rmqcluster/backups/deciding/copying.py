@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
-from rmqcluster.backups.deciding import expiry
+from rmqcluster.backups.deciding import expiry, rules
 from rmqcluster.backups.model.summary import PointSummary
 from rmqcluster.cluster.core.points import PointCopy
 
@@ -85,13 +85,15 @@ def leaving_aside(aside: Holdings, elapsed_seconds: float, room_bytes: int, need
         return CopyPlan(frozenset(), ())
     newest = aside.points[-1]
     now = newest.running_seconds + max(0, elapsed_seconds)
-    # They age as if later points had followed them. None of those has pinned the newest, so it counts as pinned.
+    # They age as if later points had followed them. Those would have pinned any of the last few for a loss that was
+    # reported late, so all of these count as pinned.
+    unsettled = (point.number for point in aside.points[-rules.SEARCHED_POINTS :])
     later = replace(
         newest,
         number=newest.number + 1,
         running_seconds=now,
         pins=expiry.carried_pins(newest.pins, (), now),
-        kept=(*newest.kept, newest.number) if elapsed_seconds <= expiry.PINNED_SECONDS else (),
+        kept=(*newest.kept, *unsettled) if elapsed_seconds <= expiry.PINNED_SECONDS else (),
     )
     outlived = expiry.expired([*aside.points, later]) - {*needed}
     needs = {point.number: aside.needs[point.number] for point in aside.points if point.number not in outlived}

@@ -48,14 +48,15 @@ def expired(points: Sequence[PointSummary], unreadable: Collection[int] = ()) ->
     """Return the numbers that have outlived their tier. `points` are in the order of their numbers.
 
     The first point of each hour and of each day (in UTC) stands for it. A point whose manifest is `unreadable` may have
-    been any of these, and somebody may yet repair it, so it stays for as long as the longest tier.
+    been any of these, and somebody may yet repair it, so it stays for as long as the longest tier. So do the points of
+    a cluster that was replaced, whose losses and restores its successor cannot see.
     """
     if not points:
         return set()
     now = points[-1].running_seconds
     numbers = set()
     for before, point in zip((None, *points), points, strict=False):
-        if _begins(DAY, before, point):
+        if _begins(DAY, before, point) or point.cluster_id != points[-1].cluster_id:
             lifetime = DAILY_SECONDS
         else:
             lifetime = HOURLY_SECONDS if _begins(HOUR, before, point) else ALL_SECONDS

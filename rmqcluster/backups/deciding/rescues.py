@@ -266,7 +266,7 @@ def _listed_at(backup: Candidate, loss: PlacedLoss) -> int | None:
 def _each_message_once(found: Sequence[Rescue]) -> list[Rescue]:
     """Of several losses after one backup, leave it to the first. The others have removed messages that came later.
 
-    A disappearance is dropped if a broker has reported that deletion after all. Its time is by the service's clock, so
+    A disappearance is dropped if a broker has reported that deletion after all. Its time is that of the next point, so
     after another loss it gets that one's time, and counts as the same incident.
     """
 

@@ -1,7 +1,6 @@
 """Decides what a point lacks, and which earlier points must stay because of it. Pure."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from datetime import datetime
 
 from rmqcluster.backups.deciding.rescues import Candidate, Rescue
 from rmqcluster.backups.model.batches import Omission, SavedQueue
@@ -59,18 +58,24 @@ def definition_gaps(exported: Exported, undefined: Collection[QueueName]) -> Ite
         yield Gap(GapKind.DEFINITIONS, detail(listed(tuple(names), NAMES_SHOWN)))
 
 
-def disappearances(
-    losses: Iterable[PlacedLoss], before: Iterable[HeldQueue], now: Iterable[HeldQueue], at: datetime
-) -> Iterator[PlacedLoss]:
-    """Yield a loss for each queue that had messages, and is gone or declared again without one of these `losses`."""
+def disappeared(losses: Iterable[PlacedLoss], before: Iterable[HeldQueue], now: Iterable[HeldQueue]) -> list[HeldQueue]:
+    """Return the queues that had messages, and are gone or declared again without one of these `losses`."""
     deleted = {(loss.vhost, loss.queue) for loss in losses if loss.kind is LossKind.DELETION}
     present = {queue.key: queue for queue in now}
-    for number, old in enumerate(before):
+
+    def is_gone(old: HeldQueue) -> bool:
         new = present.get(old.key)
-        is_gone = new is None or new.saved.type != old.saved.type or _is_other_incarnation(old, new)
-        if is_gone and old.key not in deleted and (old.saved.messages or old.saved.omission in UNSAVED):
-            facts = (LossKind.DELETION, at.timestamp(), *old.key, old.saved.messages or None)
-            yield PlacedLoss(f"{at.timestamp()} {number}", *facts, account="", node="", replicas=old.saved.replicas)
+        return new is None or new.saved.type != old.saved.type or _is_other_incarnation(old, new)
+
+    filled = (old for old in before if old.saved.messages or old.saved.omission in UNSAVED)
+    return [old for old in filled if old.key not in deleted and is_gone(old)]
+
+
+def disappearances(gone: Iterable[HeldQueue], at: float) -> Iterator[PlacedLoss]:
+    """Yield a loss for each of these queues, which were missed at this Unix time."""
+    for number, old in enumerate(gone):
+        facts = (LossKind.DELETION, at, *old.key, old.saved.messages or None)
+        yield PlacedLoss(f"{at} {number}", *facts, account="", node="", replicas=old.saved.replicas)
 
 
 def _is_other_incarnation(old: HeldQueue, new: HeldQueue) -> bool:

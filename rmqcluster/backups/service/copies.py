@@ -116,9 +116,9 @@ class VolumeCopies:
                 self._mirror.follow(sources[best])
 
     def fit_aside(self, other_bytes: int) -> int:
-        """See `VolumeMirror.fit_aside`. The working instance calls this for each point."""
+        """See `AsideUpkeep.fit`. The working instance calls this for each point."""
         with self._logging("aside", "the points that were set aside cannot be expired"):
-            return self._mirror.fit_aside(other_bytes)
+            return self._mirror.aside.fit(other_bytes)
         return 0
 
     def sole_hosts(self) -> set[str]:
@@ -130,7 +130,7 @@ class VolumeCopies:
         with self._logging("fork", _ASIDE_UNCOPIED), ExitStack() as stack:
             volumes = {host: stack.enter_context(closing(volume)) for host, volume in self._peers.reach().items()}
             for host in sorted(volumes.keys() & hosts):
-                self._mirror.copy_aside(volumes[host])
+                self._mirror.aside.copy(volumes[host])
 
     def news(self) -> tuple[bool, PointCopy | None]:
         """Return whether another host may copy this one's points, and the newest copy that one has reported."""
@@ -159,13 +159,13 @@ class VolumeCopies:
         if newest:
             sole_host = record.host
             with self._logging("fork", _ASIDE_UNCOPIED):
-                sole_host = "" if self._mirror.copy_aside(volume) else sole_host
+                sole_host = "" if self._mirror.aside.copy(volume) else sole_host
             self._report(volume, PointCopy(self._host, newest.number, newest.at.timestamp(), sole_host=sole_host))
             self._say("source", f"keeping a copy of the points of {record.host}")
 
     def _report(self, volume: PipedStorage, copy: PointCopy) -> None:
         """Tell the working instance of this copy, of any lack of room, and of earlier points that it lacks."""
-        if self._mirror.aside_names() - aside.manifest_names(volume) or self._mirror.has_more:
+        if self._mirror.aside.names() - aside.manifest_names(volume) or self._mirror.has_more:
             copy = replace(copy, sole_host=self._host)
         self._peers.tell_copied(volume, replace(copy, cramped_host=self._host if self.is_cramped else ""))
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 
 from rmqcluster import __version__
 from rmqcluster.backups.deciding import point_requests, rules, succession
@@ -25,7 +26,7 @@ from rmqcluster.backups.storing.points.point import PointContents
 from rmqcluster.backups.storing.points.repository import PointListing
 from rmqcluster.backups.storing.points.writer import Expired, FitAside, PointWriter
 from rmqcluster.base.text import printable
-from rmqcluster.broker.node.purge_detector import known_losses
+from rmqcluster.broker.node.purge_detector import known_losses, unix_time
 from rmqcluster.cluster.core.points import Obstacle, ObstacleKind, PointsRecord
 from rmqcluster.cluster.core.queues.helpers import PREFIX as HELPER_PREFIX
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
@@ -113,7 +114,8 @@ class PointMaker:
             contents, held = self._read(brokers, draft, before, listing.points, draft.too_large(estimates), progress)
             known = known_losses(brokers.evaluate)
             repository, previous = self._writer.repository, draft.previous.queues if draft.previous else ()
-            record, pins = protection.settle_losses(repository, listing, contents, previous, known or ())
+            brokers_time = partial(unix_time, brokers.evaluate)
+            record, pins = protection.settle_losses(repository, listing, contents, previous, known or (), brokers_time)
             if known is not None or pins:
                 contents = replace(contents, loss_record=record)
             pins += succession.pins(contents.inventory, listing.points)

@@ -1,6 +1,6 @@
 """Works out the record of losses that a new point carries, and the earlier points that it keeps from expiring."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -26,14 +26,19 @@ def settle_losses(
     contents: PointContents,
     before: Sequence[HeldQueue],
     known: Sequence[PlacedLoss],
+    brokers_time: Callable[[], float],
 ) -> Settled:
-    """`known` are the losses that the brokers have named after the cut, and `before` the previous point's queues."""
+    """`known` are the losses that the brokers have named after the cut, and `before` the previous point's queues.
+
+    A disappearance gets the `brokers_time`, since it is put in order with the losses that those have timed.
+    """
     inventory, at = contents.inventory, contents.manifest.at
     own = listing.of_cluster(inventory.own_ids)
     earlier = repository.loss_record(own)
     fresh = rescues.unsettled(LossRecord(tuple(known)), earlier)
-    if own.points[-1:] == listing.points[-1:]:
-        fresh += rules.disappearances(fresh, before, contents.queues, at)
+    is_own_turn = own.points[-1:] == listing.points[-1:]
+    if is_own_turn and (gone := rules.disappeared(fresh, before, contents.queues)):
+        fresh += rules.disappearances(gone, brokers_time())
     # Points follow each other closely, so no time counts as uncovered.
     told = LossRecord(tuple(fresh), since=0)
     new = Candidate.of(at, inventory.cluster_id, [queue.saved for queue in contents.queues], told)

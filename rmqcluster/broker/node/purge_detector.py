@@ -13,6 +13,7 @@ from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.cluster.core.queues.purges import LARGE_MESSAGES, LossKind, PlacedLoss, QueueLoss
 
 LOADING_SECONDS = 90.0
+TIME = json_answer("os:system_time(millisecond)")
 _MODULES = Modules("rmqcluster_purges")
 # A list of losses for each connected broker whose detector answers.
 _KNOWN_LOSSES = json_answer(
@@ -28,6 +29,11 @@ def known_losses(read_json: Callable[[str], Any]) -> list[PlacedLoss] | None:
     answers = read_json(_KNOWN_LOSSES)
     by_id = {row["id"]: _placed(row) for rows in answers for row in rows}
     return sorted(by_id.values(), key=lambda loss: loss.at) if answers else None
+
+
+def unix_time(read_json: Callable[[str], Any]) -> float:
+    """Return the time on the clock by which a broker times its losses."""
+    return float(read_json(TIME)) / 1000
 
 
 def start(read_json: Callable[..., Any]) -> None:

@@ -100,15 +100,15 @@ def test_a_small_volume_keeps_the_newest_points_that_fit(usable_bytes, needed, g
         (-DAY, ROOMY, (), set()),
         (2 * HOUR, ROOMY, (), {3}),
         (13 * DAY, ROOMY, (), {3}),
-        (15 * DAY, ROOMY, (), {1, 2, 3, 4}),
-        (15 * DAY, 0, (3,), {1, 2, 4}),
-        (0, 20, (), {1, 3}),
+        (15 * DAY, ROOMY, (), {1, 2, 3, 4, 5, 6, 7}),
+        (15 * DAY, 0, (3,), {1, 2, 4, 5, 6, 7}),
+        (0, 50, (), {1, 3}),
     ],
 )
 def test_points_that_were_set_aside_go_on_ageing(elapsed_seconds, room_bytes, needed, going):
-    aside = holdings(1, 2, 3, point(4, pins=(Pin(2, "purge"),)))
+    aside = holdings(1, 2, 3, 4, 5, 6, point(7, pins=(Pin(2, "purge"),)))
 
-    assert copying.leaving_aside(aside, elapsed_seconds, room_bytes, needed) == CopyPlan(going, (), room_bytes == 20)
+    assert copying.leaving_aside(aside, elapsed_seconds, room_bytes, needed) == CopyPlan(going, (), room_bytes == 50)
 
 
 @pytest.mark.parametrize(

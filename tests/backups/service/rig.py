@@ -46,6 +46,7 @@ class World:
         self._started = 0
         monkeypatch.setattr(maker, "cut", self._cut)
         monkeypatch.setattr(maker, "known_losses", lambda _: list(self.losses))
+        monkeypatch.setattr(maker, "unix_time", lambda _: self._unix_seconds())
         monkeypatch.setattr(maker, "datetime", type("Clock", (), {"now": lambda _: self._moment()}))
         monkeypatch.setattr(definitions, "read_through", self._export)
 

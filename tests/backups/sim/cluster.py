@@ -10,6 +10,8 @@ from rmqcluster.backups.model.contents import NEEDED_PARAMETER
 from rmqcluster.backups.model.held import ROW, ROW_COUNT
 from rmqcluster.backups.reading import brokers, definitions
 from rmqcluster.broker.definitions.reading import identity
+from rmqcluster.broker.node import purge_detector
+from rmqcluster.broker.node import purge_detector
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
 from tests.backups.sim.ledger import Cut, Entry, Ledger, Loss
 
@@ -141,6 +143,10 @@ class Cluster:
             return repr((list(self.queues), self.rows, self.parameters))
         if expression == brokers._UPTIMES:
             return [1000 * (self._true_seconds() - self._started_at)]
+        if expression == purge_detector.TIME:
+            return int(1000 * self.clock())
+        if expression == purge_detector.TIME:
+            return int(1000 * self.clock())
         assert "rmqcluster_purges" in expression
         return [[row for due, row in self._reports if due <= self._true_seconds()]]
 

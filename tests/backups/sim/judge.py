@@ -236,10 +236,6 @@ def check_completed(world: World, runs: list[Outcome], queues: list[str] | None,
     point = begun and source_of(world, begun)
     if point is None or any(place.is_tampered for place in point.places):
         return
-    # A restore's mark is in its own cluster, where a successor that expires the points cannot see it.
-    if not exists(point) and world.writers[0] != begun.cluster and len(runs) > 1:
-        require(runs[-1].code or "its backup is gone" in runs[-1].said, promise, f"it is not said: {runs[-1].said}")
-        return
     require(runs[-1].code == 0, promise, f"a restore from point {point.number} cannot be completed: {runs[-1].said}")
     written = Counter(row for run in runs for row in run.written)
     for queue in point.entries.keys() & (queues or point.entries):
@@ -275,8 +271,7 @@ def check_kept(world: World) -> None:
     for place in world.places.values():
         own = [point for point in world.ledger.points if point.place is place]
         wanted = [point for point in world.ledger.points[-KEPT_POINTS:] if point in own]
-        # A successor keeps only the last point. A loss that is reported late may need the one before.
-        if can_know_order(world, world.shop) and not (world.shop.lag_seconds and len({p.cluster for p in own}) > 1):
+        if can_know_order(world, world.shop):
             saved = [(saved_before(world, loss), loss.queue) for loss in world.ledger.losses if loss.is_known]
             wanted += [point for point, queue in saved if point in own and not is_saved_again(own, point, queue)]
         for point in wanted:

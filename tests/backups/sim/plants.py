@@ -11,6 +11,7 @@ from rmqcluster.backups.reading.leader_reports import QueueReading
 from rmqcluster.backups.restoring import restore_mark
 from rmqcluster.backups.service.copies import VolumeCopies
 from rmqcluster.backups.storing.points import point_list
+from rmqcluster.backups.storing.points.aside_upkeep import AsideUpkeep
 from rmqcluster.backups.storing.points.mirror import VolumeMirror
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.backups.storing.points.upkeep import RepositoryUpkeep
@@ -49,7 +50,7 @@ PLANTS = {
     "a gap falls back to an older point": Plant(
         rescues._rescue, "None, loss, witness, second_best=reader", "reader, loss, witness"
     ),
-    "consumed messages are not announced": Plant(choosing._Chooser._before, "if rescue.doubtful:", "if False:"),
+    "consumed messages are not announced": Plant(choosing._Chooser._doubts, "if count}", "if False}"),
     "an unfinished restore chooses anew": Plant(choosing.for_queues, "each.stamp == begun", "False"),
     "a successor's messages are offered": Plant(
         choosing.without_successors, "each.cluster_id in own_ids or", "True or"
@@ -73,14 +74,14 @@ PLANTS = {
     "clocks expire points": Plant(expiry.running_seconds, ", every_seconds), 3)", ", 10**9), 3)"),
     "only the newest point is copied": Plant(VolumeMirror.follow, "in wanted:", "in wanted[:1]:"),
     "a copy drops what its source lacks": Plant(copying.plan, "expiry.expired(points) - offered", "held - offered"),
-    "forked points are dropped": Plant(VolumeMirror._set_aside, "in (*sorted(packs), *names):", "in ():"),
-    "forked points lose their packs": Plant(VolumeMirror._set_aside, "(*sorted(packs), *names)", "names"),
+    "forked points are dropped": Plant(AsideUpkeep.add_forked, "in (*sorted(packs), *names):", "in ():"),
+    "forked points lose their packs": Plant(AsideUpkeep.add_forked, "(*sorted(packs), *names)", "names"),
     "a copy ignores a restore's mark": Plant(VolumeMirror.__init__, "storage, needed_stamps)", "storage, tuple)"),
     "a copy ignores its bound": Plant(VolumeMirror._make_room, "usable_bytes - reserved_bytes", "10**9"),
     "what is set aside takes no room": Plant(PointWriter.__init__, "fit_aside or (", "("),
     "a cramped copy is silent": Plant(VolumeCopies._report, "if self.is_cramped", "if False"),
     "uncopied earlier points are not named": Plant(
-        VolumeCopies._report, "self._mirror.aside_names() - aside.manifest_names(volume) or ", ""
+        VolumeCopies._report, "self._mirror.aside.names() - aside.manifest_names(volume) or ", ""
     ),
     "what is set aside is not copied": Plant(VolumeCopies.sole_hosts, "copy.sole_host == host", "False"),
     "uncopied earlier points are no warning": Plant(status.risks, " or _left_behind(record)", ""),

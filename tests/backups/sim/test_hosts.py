@@ -145,6 +145,44 @@ def test_the_point_that_a_failover_has_left_behind_is_copied_and_outlasts_any_ho
     assert (outcome.code, outcome.written) == (0, orders)
 
 
+def fork_after_a_purge(world, lag_seconds):
+    """Has only the host a know of the points around a purge, while b goes on. Returns the purged orders."""
+    begin(world, 5)
+    world.network.blocked.update("ab")
+    world.shop.publish("orders", 5)
+    orders = [("orders", entry.record) for entry in world.shop.queues["orders"].ready]
+    world.run(MINUTE)
+    world.shop.lag_seconds = lag_seconds
+    world.shop.purge("orders")
+    world.run(MINUTE)
+    world.stop("a")
+    world.run(2 * MINUTE)
+    world.network.blocked.clear()
+    return orders
+
+
+def test_a_point_that_is_set_aside_before_its_loss_is_reported_does_not_expire(world):
+    orders = fork_after_a_purge(world, lag_seconds=MINUTE)
+    world.start("a")
+    world.run(10 * MINUTE)
+
+    assert world.restore(queues=("orders",)).written == orders
+
+
+def test_a_restore_does_not_take_another_point_for_its_own_that_has_just_been_set_aside(world):
+    orders = fork_after_a_purge(world, lag_seconds=0)
+
+    def set_aside():
+        world.start("a")
+        world.run(25)
+
+    command = world.command()
+    command.at_step("declare", set_aside)
+
+    assert "has just been removed" in world.restore(command, queues=("orders",)).said
+    assert world.restore(queues=("orders",)).written == orders
+
+
 def test_hosts_that_take_turns_do_not_put_off_the_warning_of_uncopied_points(world):
     begin(world, 5)
     world.network.blocked.update("ab")

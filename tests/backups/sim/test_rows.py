@@ -286,3 +286,26 @@ def test_a_queue_that_is_declared_again_during_a_cut_keeps_its_last_point_withou
     world.run(10 * MINUTE)
 
     assert [record for _, record in world.restore(**UNDO).written] == orders
+
+
+def test_a_clock_that_is_ahead_does_not_make_an_old_disappearance_the_latest_loss(world):
+    world.skews["a"] = 90_000
+    begin(world, 5)
+    world.shop.consume("orders", 5)
+    world.shop.delete("orders")
+    world.run(MINUTE)
+    world.shop.publish("orders", 20)
+    orders = waiting(world.shop)
+    world.run(MINUTE)
+    world.shop.purge("orders")
+
+    assert (world.restore(**UNDO).code, waiting(world.shop)) == (0, orders)
+
+
+def test_the_plan_for_a_vhost_counts_the_consumed_messages_of_every_queue(world):
+    world.shop.publish("mails", 7)
+    begin(world, 20)
+    world.shop.purge("orders")
+    world.shop.consume("mails", 7)
+
+    assert "up to 7 of its messages, in / mails, may have been consumed" in world.restore(plan=True, vhost="/").said

@@ -9,7 +9,7 @@ from tests.backups.sim.stories import MINUTE, UNDO, begin, second_batch, waiting
 from tests.backups.sim.world import SHARE, utc
 
 
-def test_a_replaced_cluster_continues_its_restore_although_its_last_points_have_expired(world):
+def test_a_replaced_cluster_continues_its_restore_long_after(world):
     begin(world, 20)
     world.shop.purge("orders")
     world.shop.publish("orders", 40)
@@ -97,15 +97,22 @@ def test_a_successor_keeps_the_last_point_of_the_cluster_that_it_has_replaced(wo
     assert (world.restore(at=utc(last.stamp), **UNDO).code, waiting(world.shop)) == (0, orders)
 
 
-@pytest.mark.parametrize("is_replaced", [False, True])
-def test_an_older_point_does_not_stand_in_for_one_that_has_expired_before_its_loss_was_known(world, is_replaced):
-    second_batch(world)
+def test_a_successor_keeps_the_point_before_a_loss_that_was_reported_late(world):
+    orders = second_batch(world)
     world.shop.lag_seconds = 8 * MINUTE
     world.shop.purge("orders")
     world.run(MINUTE)
-    if is_replaced:
-        take_over(world)
+    take_over(world)
     world.run(10 * MINUTE)
+
+    assert (world.restore(**UNDO).code, waiting(world.shop)) == (0, orders)
+
+
+def test_an_older_point_does_not_stand_in_for_one_that_has_expired_before_its_loss_was_known(world):
+    second_batch(world)
+    world.shop.lag_seconds = 8 * MINUTE
+    world.shop.purge("orders")
+    world.run(11 * MINUTE)
 
     outcome = world.restore(**UNDO)
 

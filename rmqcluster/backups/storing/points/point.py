@@ -3,6 +3,7 @@
 import base64
 import hashlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, TypeVar
@@ -18,12 +19,13 @@ from rmqcluster.backups.model.tasks import HeldTasks
 from rmqcluster.backups.storing.points import manifests
 from rmqcluster.backups.storing.points.manifests import PointManifest
 from rmqcluster.backups.storing.points.object_reader import ObjectReader
-from rmqcluster.backups.storing.points.objects import Stored, point_name
+from rmqcluster.backups.storing.points.objects import Stored, point_name, unsealed
 from rmqcluster.backups.storing.points.packs import PACK_BYTES, Pack, by_pack, pack_of, unpacked
 from rmqcluster.base.parallel import PARALLEL_CALLS
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.cluster.core.points import Gap
+from rmqcluster.deploy.backups.keys import Undecryptable
 from rmqcluster.errors import CommandFailed
 
 T = TypeVar("T")
@@ -117,7 +119,12 @@ class Point:
         return self._parsed(PACK_LIST, lambda rows: tuple(map(Pack.from_json, rows)))
 
     def exists(self) -> bool:
-        return self._reader.get(point_name(self.summary.number)) is not None
+        """Tell whether its manifest is still there. Once it has been set aside, another point may have its number."""
+        name = point_name(self.summary.number)
+        if (data := self._reader.get(name)) is not None:
+            with suppress(Undecryptable, ValueError):
+                return manifests.decode(unsealed(self._reader.key, data), name, self._reader.storage) == self.stored
+        return False
 
     def damaged_parts(self, sizes: Mapping[str, int]) -> tuple[frozenset[QueueName], bool]:
         """Return the queues that need a pack which is not among these `sizes`, and whether the task database does."""

@@ -23,7 +23,7 @@ from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.destinations.storage import Storage
 
 CRAMPED_SECONDS = expiry.DAY  # how long the warning lasts, on the running clock
-FitAside = Callable[[int], int]  # see `VolumeMirror.fit_aside`
+FitAside = Callable[[int], int]  # see `AsideUpkeep.fit`
 
 
 @dataclass(frozen=True, slots=True)
