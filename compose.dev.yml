@@ -29,6 +29,7 @@ x-member: &member
     RMQCLUSTER_MQTT_QUORUM_SESSIONS: "true"
     RMQCLUSTER_COPY_RESULTS: "false"
     RMQCLUSTER_REPLICAS_MAX: "7"
+    RMQCLUSTER_REPLAY_HOURS: "24"
     RMQCLUSTER_HOST_ID: compose # a wiped member heals by itself only on the host that had its data
     RMQCLUSTER_SETUP: compose
     COMPOSE_PROJECT_NAME: ${COMPOSE_PROJECT_NAME} # for the commands that `status` advises

@@ -23,6 +23,7 @@ x-member: &member
     RMQCLUSTER_MQTT_QUORUM_SESSIONS: "true"
     RMQCLUSTER_COPY_RESULTS: "false"
     RMQCLUSTER_REPLICAS_MAX: "7"
+    RMQCLUSTER_REPLAY_HOURS: "24"
     RMQCLUSTER_HOST_ID: "{{.Node.Hostname}}:{{.Node.ID}}"
     RMQCLUSTER_SETUP: stack
   secrets: [mq_cookie, mq_redis_pass, mq_admin_pass, mq_app1_pass]

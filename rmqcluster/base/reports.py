@@ -22,4 +22,4 @@ def known_fields(record: type, document: Mapping[str, Any]) -> dict[str, Any]:
 
 def known_columns(record: type[Row], values: Sequence[Any]) -> Row:
     """Build the named tuple `record` from a row, and ignore the columns that a later release has appended."""
-    return record._make(values[: len(record._fields)])
+    return record(*values[: len(record._fields)])

@@ -58,6 +58,7 @@ JOBS = {
         "convert": Listing("maintain.convert", "Turn classic queues into quorum queues, with their messages."),
         "backup": Listing("maintain.backup", "Write a backup to a file, or list the restore points."),
         "restore": Listing("maintain.restore", "Restore a point in time or a backup, or undo a purge."),
+        "replay": Listing("maintain.replay", "Publish again what a queue has delivered within some time."),
         "drain": Listing(_OPERATIONS),
         "revive": Listing(_OPERATIONS),
         "finalize": Listing("maintain.finalize"),

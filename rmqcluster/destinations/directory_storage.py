@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.atomic import sync_directory
-from rmqcluster.destinations.disk_reserve import DiskSpace, reserved_bytes
+from rmqcluster.destinations.disk_reserve import DiskSpace, reserved_bytes, yielding_bytes
 from rmqcluster.destinations.patience import PATIENCE_SECONDS, CallProgress, Patience
 from rmqcluster.destinations.storage import UNFINISHED, StorageFailed, StorageFull, is_temporary, rivals, temporary_name
 
@@ -122,6 +122,7 @@ class DirectoryStorage:
         if self._disks is not None:
             # Our own writing soon makes a member's figure look like that of another disk, so the reserve never shrinks.
             self._reserved_bytes = max(self._reserved_bytes, reserved_bytes(free_bytes, self._disks()))
+            free_bytes += yielding_bytes(free_bytes, self._disks())
         return free_bytes - self._reserved_bytes
 
     def cautions(self) -> Sequence[str]:

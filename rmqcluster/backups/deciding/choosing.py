@@ -16,7 +16,7 @@ from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.base.commands import Command
 from rmqcluster.base.moments import in_both_zones
 from rmqcluster.base.text import listed, printable
-from rmqcluster.cluster.core.queues.purges import LossKind
+from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
 from rmqcluster.errors import OperationRefused
 
 INCIDENT_SECONDS = 3600  # Losses that follow each other within this time count as one mistake.
@@ -112,6 +112,15 @@ def for_queues(
     )
 
 
+def largest_of_incident(
+    losses: Sequence[PlacedLoss], undone: Collection[PlacedLoss]
+) -> tuple[PlacedLoss, list[PlacedLoss]]:
+    """Return the loss to undo from the replay log, and a few others of the latest incident. The earliest is first."""
+    incident = [loss for loss in losses if loss.at > losses[-1].at - INCIDENT_SECONDS and loss not in undone]
+    largest = max(reversed(incident or losses[-1:]), key=lambda loss: loss.messages or 0)
+    return largest, [loss for loss in incident if loss is not largest][-NOTES_MAX:]
+
+
 def _chosen_queues(backups: Sequence[Candidate], choice: QueueChoice) -> set[QueueName]:
     """Return the chosen queues. One whose messages were never saved does not make a name ambiguous."""
     counts = [(queue, backup.count(queue)) for backup in backups for queue in backup.queues or ()]
@@ -172,7 +181,7 @@ class _Chooser:
         others = {rescue.backup: rescue for rescue in self.found if rescue.backup is not offered}
         for backup, rescue in sorted(others.items(), key=lambda item: -item[1].at):
             if backup is not None and refill(backup, rescue.queue) not in self.refills:
-                yield f"note: {_what_happened(rescue)}. {self._instead(backup, queues)}"
+                yield f"note: {what_happened(rescue)}. {self._instead(backup, queues)}"
         if any(refill(offered, queue) in self.refills for queue in queues):
             yield "note: these messages have been restored before, so they would come twice"
         fullest = max(reversed(self.backups), key=lambda backup: _total(backup, queues))
@@ -208,20 +217,20 @@ class _Chooser:
         if rescue.backup is None:
             other = rescue.second_best or self._last_with_messages(queues)
             if other is None:
-                raise refusal(f"{_what_happened(rescue)}, and no backup has any of its messages")
+                raise refusal(f"{what_happened(rescue)}, and no backup has any of its messages")
             why = "no backup that was found has those messages"
             if rescue.second_best:
                 why = f"the last backup before that {'could not save it' if rescue.witness else 'may be gone'}"
             raise refusal(
-                f"{_what_happened(rescue)}, and {why}. {self._instead(other, queues)}\n"
+                f"{what_happened(rescue)}, and {why}. {self._instead(other, queues)}\n"
                 "Those may have been consumed long ago"
             )
         if rescue.may_miss_all and rescue.backup not in (self.begun, *chosen):
             raise refusal(
-                f"{_what_happened(rescue)}, all of which may have come after the last backup before that. "
+                f"{what_happened(rescue)}, all of which may have come after the last backup before that. "
                 f"{self._instead(rescue.backup, queues)}\nThose may have been consumed meanwhile"
             )
-        lines = [f"{_what_happened(rescue)}. This is the last backup from before that."]
+        lines = [f"{what_happened(rescue)}. This is the last backup from before that."]
         if (later := ((rescue.loss and rescue.loss.messages) or 0) - rescue.messages) > 0:
             lines.append(f"note: at least {later:,} of those messages came after it, and cannot be restored")
         if rescue.missed > max(0, later):
@@ -231,7 +240,7 @@ class _Chooser:
             doubtful = sum(doubts.values())
             lines.append(f"note: up to {doubtful:,} of its messages{whose} may have been consumed, and come again")
         unsaved = [other for other in incident if other.backup is None]
-        lines += [f"note: {_what_happened(other)}, which cannot be restored" for other in unsaved[-NOTES_MAX:]]
+        lines += [f"note: {what_happened(other)}, which cannot be restored" for other in unsaved[-NOTES_MAX:]]
         return BackupOffer(rescue.backup, tuple(lines))
 
     def _doubts(self, backup: Candidate, queues: Collection[QueueName]) -> dict[QueueName, int]:
@@ -262,7 +271,8 @@ def _weight(rescue: Rescue) -> tuple[bool, int]:
     return is_certain, min(rescue.messages, loss.messages if loss and loss.messages else rescue.messages)
 
 
-def _what_happened(rescue: Rescue) -> str:
+def what_happened(rescue: Rescue) -> str:
+    """Say when and how the queue has lost its messages."""
     queue = _names([rescue.queue])
     when = in_both_zones(datetime.fromtimestamp((rescue.loss or rescue).at, UTC))
     if (loss := rescue.loss) is None:

@@ -24,6 +24,7 @@ BACKUP_PARAMETER = "rmqcluster_backup"
 RESTORE_PARAMETER = "rmqcluster_restoring"
 # A global parameter. For each restore that has not ended, it has the stamp of its backup. See `restore_mark.py`.
 NEEDED_PARAMETER = "rmqcluster_needed_backups"
+REPLAYS_PARAMETER = "rmqcluster_replays"  # a global parameter; see `replay/unfinished.py`
 COUNTED = ("users", "vhosts", "policies", "exchanges", "queues", "bindings")  # for reports and retention
 # The fields of a row that hold names.
 _NAMING = ("vhost", "name", "user", "exchange", "source", "destination", "destination_type")

@@ -166,16 +166,22 @@ def _turns(number: int, queue: HeldQueue) -> list[tuple[Blob, int, int]]:
     return [(blob, number, position) for position, blob in enumerate(reversed(earliest))]
 
 
-def _batches_of(number: int, blob: bytes, contents: LiveIndexes | None) -> Iterator[Batch]:
-    """Yield those messages of a part that are among `contents` or, with None, all."""
+def rows_of(blob: bytes) -> Iterator[tuple[int, int, int, memoryview]]:
+    """Yield the index, the lane, the number of messages and the records of each row of a part."""
     data = memoryview(blob)
     end = ROW_COUNT.size + ROW.size * ROW_COUNT.unpack_from(data)[0]
-    records: list[memoryview] = []
-    count = 0
     for index, lane, messages, size in ROW.iter_unpack(data[ROW_COUNT.size : end]):
         end += size
+        yield index, lane, messages, data[end - size : end]
+
+
+def _batches_of(number: int, blob: bytes, contents: LiveIndexes | None) -> Iterator[Batch]:
+    """Yield those messages of a part that are among `contents` or, with None, all."""
+    records: list[memoryview] = []
+    count = 0
+    for index, lane, messages, record in rows_of(blob):
         if contents is None or contents.has(index, lane):
-            records.append(data[end - size : end])
+            records.append(record)
             count += messages
         if count >= BATCH_MESSAGES:
             yield Batch(number, count, b"".join(records))

@@ -108,6 +108,13 @@ class Brokers:
                 self._send(node, request)
         return self._answers(requests, FIRST_WORD_SECONDS, take_part)
 
+    def ask(self, node: str, request: Mapping[str, Any], data: bytes = b"") -> tuple[Answer, memoryview]:
+        """Send one connected member a request, and return its answer as `ask_all` does, with the data of that."""
+        if node not in self._lost:
+            self._send(node, request, data)
+        received = [memoryview(b"")]
+        return self._answers([node], FIRST_WORD_SECONDS, _no_part, received.append)[node], received[-1]
+
     def evaluate(self, expression: str, seconds: float = EVALUATION_SECONDS) -> Any:
         """Evaluate an expression of `json_answer` on any member, and return its value.
 
@@ -153,8 +160,14 @@ class Brokers:
         self.close()
         raise BrokerUnavailable(problem)
 
-    def _answers(self, nodes: Collection[str], first_seconds: float, take_part: TakePart) -> dict[str, Answer]:
-        """Wait for an answer from each node, or for its loss."""
+    def _answers(
+        self,
+        nodes: Collection[str],
+        first_seconds: float,
+        take_part: TakePart,
+        take_data: Callable[[memoryview], object] = len,
+    ) -> dict[str, Answer]:
+        """Wait for an answer from each node, or for its loss. `take_data` gets what comes with an answer."""
         answers: dict[str, Answer] = {}
         # Only the time spent waiting counts as silence, and not that which `take_part` takes.
         patience = dict.fromkeys(nodes, first_seconds)
@@ -176,6 +189,7 @@ class Brokers:
                             self._send(packet.node, {"verb": "next"})
                     elif "working" not in answer:
                         answers[packet.node] = answer
+                        take_data(data)
                         del patience[packet.node]
         return {node: answers[node] if node in answers else {"problem": self._lost[node]} for node in nodes}
 

@@ -38,12 +38,14 @@ class BackupSite:
     """The brokers and the task database that are backed up, or restored into.
 
     `ask` sends one of `brokers.REQUESTS` with its argument, and returns the result. `database` returns the task
-    database or, if there is none, the reason as text. `ask_about_messages` sends a `BackupMessagesRequest`.
+    database or, if there is none, the reason as text. `ask_about_messages` sends a `BackupMessagesRequest`,
+    and `ask_about_replay` a `ReplayLogRequest`.
     """
 
     ask: Callable[[str, Any], Any]
     database: Callable[[], TaskDatabase | str]
     ask_about_messages: Callable[[str, Any, "Operator | None"], Any] = _no_messages
+    ask_about_replay: Callable[[str, Any, "Operator | None"], Any] = _no_messages
 
     def survey(self, version: str) -> BacklogSurvey:
         """Count the messages of all queues. Raises OperationRefused if they cannot be saved on this RabbitMQ."""

@@ -9,9 +9,10 @@ from rmqcluster.base.commands import PLAN_CONVERSION
 from rmqcluster.base.text import printable
 
 NAMED_MAX = 6
+CONSUMED = "Messages that were consumed since the backup come again."
 NOTICED = (
-    "Messages that were consumed since the backup come again. Delivery counts start again, and no message is marked as "
-    "redelivered. TTLs start again too, but nothing expires within an hour, except in delay queues."
+    "Delivery counts start again, and no message is marked as redelivered. TTLs start again too, but nothing expires "
+    "within an hour, except in delay queues."
 )
 STREAMS = (
     "A stream that is empty gets its entries' offsets and times back, and those that its consumers had stored, unless "
@@ -86,10 +87,10 @@ def plan_lines(plan: MessagePlan) -> Iterator[str]:
     if dropping := [(target.saved, _count(target)) for target in plan.targets if target.may_drop]:
         yield f"note: a length limit may DROP the oldest messages of {_listed(dropping)}. Raise it first"
     for disk in plan.short_disks:
-        spare = size_in_words(max(0, disk.free_bytes - disk.limit_bytes))
+        spare = size_in_words(max(0, disk.spare_bytes))
         yield f"note: {printable(disk.node)} has only {spare} above its disk alarm. The restore stops short of that"
     if plan.targets:
-        yield NOTICED
+        yield NOTICED if plan.options.is_from_log else f"{CONSUMED} {NOTICED}"
     if any(target.saved.type == "stream" for target in plan.targets):
         yield STREAMS
 

@@ -43,6 +43,7 @@ class RestoreOptions:
     starts_over: bool = False  # An unfinished restore is not continued.
     is_rehearsal: bool = False  # Nothing may move messages, and the cluster does not succeed the backup's.
     takes_over: bool = False  # The cluster replaces the backup's; see `succession.py`.
+    is_from_log: bool = False  # The replay log has told just which messages are wanted.
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +152,7 @@ def plan(
         may_drop = settings.exceed_limits(key, live.type, messages + (live.messages or 0), size_bytes)
         targets.append(TargetQueue(number, saved, key[1], messages, live.messages, is_new, may_drop))
     needed = sum(target.saved.bytes + MESSAGE_OVERHEAD_BYTES * target.messages for target in targets)
-    short_disks = [disk for disk in survey.disks if targets and disk.free_bytes - disk.limit_bytes < needed]
+    short_disks = [disk for disk in survey.disks if targets and disk.spare_bytes < needed]
     left_out = [queue for queue in index if queue.key in chosen and queue.omission and queue.left_out != 0]
     kinds = {key: queue.kind for key, queue in (*backup.contents.queues.items(), *running.queues.items())}
     restored = sorted({*(coming or ()), *positions, *(target.key for target in targets)} & kinds.keys())

@@ -182,7 +182,8 @@ def plan_text(backup: Backup, plan: RestorePlan) -> str:
     """Return the plan of a restore as text for the terminal."""
     manifest = backup.manifest
     age = duration(_age_seconds(backup))
-    lines = [f"Backup of {in_both_zones(manifest.at)}, RabbitMQ {manifest.rabbitmq}, {age} old"]
+    heading = f"Backup of {in_both_zones(manifest.at)}, RabbitMQ {manifest.rabbitmq}, {age} old"
+    lines = [] if plan.options.is_from_log else [heading]
     if plan.has_definitions:
         lines += [*_of_brokers(plan), *_notes(plan.consequences)]
     if plan.found is not None and manifest.database is not None:

@@ -70,7 +70,7 @@ class RestorePlan:
     def subject(self) -> str | None:
         """What it marks its backup as needed for, or None if it has read all that it needs."""
         if self.messages:
-            return restore_mark.subject(self.options.choice, self.options.into)
+            return "log-" * self.options.is_from_log + restore_mark.subject(self.options.choice, self.options.into)
         return restore_mark.OF_TASKS if self.database else None
 
     @property

@@ -17,6 +17,7 @@ from rmqcluster.backups.deciding.succession import Takeover
 from rmqcluster.backups.model.backup import Backup
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, QueueName, is_unfinished
 from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.replay.unfinished import ReplayMark
 from rmqcluster.backups.restoring import message_restoring, restore_mark
 from rmqcluster.backups.restoring.differences import WRITTEN, Deviation, NewReplica, missing_replicas
 from rmqcluster.backups.restoring.importing import restore_definitions, row_key
@@ -55,8 +56,10 @@ class Restored:
         return AGAIN + (WITHOUT_TASKS if self.has_tasks and not self.has_messages else "")
 
 
-def carry_out(site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callable[[str], None]) -> Restored:
-    """Carry out the plan that the operator has agreed to, and return what was done.
+def carry_out(
+    site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callable[[str], None], mark: ReplayMark | None = None
+) -> Restored:
+    """Carry out the plan that the operator has agreed to, and return what was done. A replay has a `mark`.
 
     The tasks are restored even if RabbitMQ refuses definitions. `unfinished` tells whether the result is a failure.
     """
@@ -64,6 +67,8 @@ def carry_out(site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callab
     try:
         if agreed.subject and (agreed.database or not agreed.is_blocked):
             restore_mark.keep(site, backup, agreed.subject)
+        if mark and not agreed.is_blocked:
+            mark.begin()
         if agreed.is_whole and (agreed.changes_brokers or agreed.database):
             restore_mark.put(site, backup.manifest.cluster_id, int(backup.manifest.at.timestamp()))
         if agreed.options.takes_over and (agreed.changes_brokers or agreed.database):
@@ -86,7 +91,7 @@ def carry_out(site: BackupSite, backup: Backup, agreed: RestorePlan, say: Callab
             say("starting the shovels and federation links")
             restored.refused += restore_definitions(site, backup.contents, agreed.movers)
         if unfinished(agreed, restored) is None:
-            _end(site, backup, agreed)
+            _end(site, backup, agreed, mark)
     except (BrokerUnavailable, CommandFailed) as error:
         raise type(error)(f"{error}. {restored.again}") from error
     return restored
@@ -117,8 +122,10 @@ def _restore_tasks(
         record(site, {**site.contents().parameter(BACKUP_PARAMETER), "tasks_of": int(manifest.at.timestamp())})
 
 
-def _end(site: BackupSite, backup: Backup, agreed: RestorePlan) -> None:
+def _end(site: BackupSite, backup: Backup, agreed: RestorePlan, mark: ReplayMark | None) -> None:
     """End a restore that has done all that it was to do. The positions go last, so that no step repeats a message."""
+    if mark:
+        mark.end()
     if _leaves_nothing(backup, agreed) and not agreed.options.is_rehearsal:
         _continue_backups(site, backup, agreed.only)
     if agreed.messages:

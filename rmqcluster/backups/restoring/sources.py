@@ -13,9 +13,10 @@ from rmqcluster.backups.deciding.choosing import BackupOffer, Refill
 from rmqcluster.backups.deciding.rescues import Candidate
 from rmqcluster.backups.model.backup import Backup
 from rmqcluster.backups.model.batches import Omission, SavedQueue
-from rmqcluster.backups.model.contents import BACKUP_PARAMETER, QueueName, needed_stamps
+from rmqcluster.backups.model.contents import BACKUP_PARAMETER, Inventory, QueueName, needed_stamps
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.replay.unfinished import ReplayMark
 from rmqcluster.backups.restoring import missing_queues, restore_mark
 from rmqcluster.backups.restoring.restore_plan import DEFINITIONS, MESSAGES, TASKS, RestorePlan
 from rmqcluster.backups.storing.files import archive, directory
@@ -41,6 +42,7 @@ class RestoreSource:
     argument: str = ""  # what names it after `restore`, if the same command could choose another next time
     damaged_queues: frozenset[QueueName] = frozenset()
     has_damaged_tasks: bool = False
+    mark: ReplayMark | None = None  # set if it is from the replay log
 
     def require_intact(self, planned: RestorePlan) -> None:
         """Raise CommandFailed if the plan needs something that the backup is known to have lost."""
@@ -110,20 +112,20 @@ def offer_for(
 ) -> BackupOffer:
     """Choose the backup for these queues, minding the losses that are undone. See `choosing.for_queues`."""
     running = site.contents()
-    refills = _refills(running.parameter(BACKUP_PARAMETER))
     begun = needed_stamps(running).get(restore_mark.subject(choice))
-    return choosing.for_queues(backups, now, choice, until, refills, running.own_ids, begun)
+    return choosing.for_queues(backups, now, choice, until, refills(running), running.own_ids, begun)
 
 
 def record_refill(site: BackupSite, offer: BackupOffer) -> None:
     """Note in the cluster that a loss is undone, so that the same command does not add those messages again."""
-    value = site.contents().parameter(BACKUP_PARAMETER)
-    refills = [*_refills(value), *(choosing.refill(offer.backup, queue) for queue in sorted(offer.emptied))]
-    taking.record(site, {**value, "refills": refills[-REFILLS_MAX:]})
+    running = site.contents()
+    rows = [*refills(running), *(choosing.refill(offer.backup, queue) for queue in sorted(offer.emptied))]
+    taking.record(site, {**running.parameter(BACKUP_PARAMETER), "refills": rows[-REFILLS_MAX:]})
 
 
-def _refills(record: Mapping[str, object]) -> list[Refill]:
-    rows = record.get("refills")
+def refills(running: Inventory) -> list[Refill]:
+    """Return what `record_refill` has noted."""
+    rows = running.parameter(BACKUP_PARAMETER).get("refills")
     rows = rows if isinstance(rows, list) else []
     return [(row[0], row[1], row[2]) for row in rows if isinstance(row, list) and len(row) == 3]
 

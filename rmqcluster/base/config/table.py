@@ -120,6 +120,8 @@ TRANSIENT_QUEUES = _general.shown("RMQCLUSTER_TRANSIENT_QUEUES", None, parse.boo
 """true permits queues that are neither durable nor exclusive; otherwise RabbitMQ decides, and 4.3 denies them"""
 MQTT_QUORUM_SESSIONS = _general.shown("RMQCLUSTER_MQTT_QUORUM_SESSIONS", None, parse.boolean, services=MEMBERS)
 """true replicates new persistent MQTT sessions, if the member starts with RMQCLUSTER_QUORUM_VHOSTS"""
+REPLAY_HOURS = _general.shown("RMQCLUSTER_REPLAY_HOURS", None, parse.whole_number(0, 720), services=MEMBERS)
+"""how long the [replay log](replay.md) keeps the consumed messages of quorum queues; 0, or not set, erases it"""
 JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_only=True, services=MEMBERS)
 """how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl"""
 WARNING_PATIENCE = _general.shown("RMQCLUSTER_WARNING_PATIENCE", "1", parse.factor(0.1, 10), services=MEMBERS)

@@ -1,4 +1,4 @@
-"""System calls that Python lacks if it was built for an older Linux, as conda's builds are. Each may raise OSError."""
+"""System calls that Python lacks, or lacks if it was built for an older Linux. Each may raise OSError."""
 
 import ctypes
 import errno
@@ -11,6 +11,7 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 _PIDFD_SEND_SIGNAL = 424
 _PIDFD_OPEN = 434
 _MFD_CLOEXEC = 1
+_IN_MOVED_TO = 0x80
 
 
 def pidfd_open(pid: int) -> int:
@@ -25,6 +26,16 @@ def pidfd_send_signal(descriptor: int, number: int) -> None:
 def memfd_create(name: str) -> int:
     """Return the descriptor of a new anonymous file in memory."""
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
+
+
+def inotify_init() -> int:
+    """Return a descriptor that becomes readable when something that it watches has happened."""
+    return _call("inotify_init1", os.O_CLOEXEC)
+
+
+def inotify_watch_arrivals(descriptor: int, directory: Path) -> None:
+    """Watch for files that are renamed into this directory, or within it. It does no harm to repeat this."""
+    _call("inotify_add_watch", descriptor, bytes(directory), _IN_MOVED_TO)
 
 
 def sync_file_system(directory: Path) -> None:

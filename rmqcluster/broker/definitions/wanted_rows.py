@@ -34,7 +34,7 @@ CLUSTER_NAME = "cluster_name"  # the global parameter after which federation nam
 _OF_THE_CLUSTER = (
     *(PARAMETER, "rmqcluster_backup", "rmqcluster_restore", "rmqcluster_restoring", POINTS_PARAMETER, JOURNAL),
     *(PASSWORDS_PARAMETER, "rmqcluster_needed_backups", "internal_cluster_id", "imported_definition_hash_value"),
-    REQUEST_PARAMETER,
+    *(REQUEST_PARAMETER, "rmqcluster_replays"),
 )
 # For each kind in the list "made" of the cluster's record: its section, and the field that has its name.
 _MADE = {"account": ("users", "name"), "permission": ("permissions", "user"), "queue": ("queues", "name")}

@@ -23,7 +23,7 @@ from typing import Any
 from rmqcluster.base.atomic import sync_file, write_file
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.conf.limits import default_free_bytes
-from rmqcluster.broker.node import log_progress, raft_files, stream_files
+from rmqcluster.broker.node import log_progress, raft_files, replay_files, stream_files
 from rmqcluster.broker.node.files import DataVolume, read_flags
 from rmqcluster.broker.node.log_progress import Progress
 from rmqcluster.broker.node.shortage import find_shortage
@@ -195,7 +195,8 @@ class FileChecker:
         if find_shortage(self._volume.state_dir) or 0 < file_system.f_favail < len(paths):
             return False
         usage = shutil.disk_usage(data_dir)
-        return usage.free - sum(path.lstat().st_blocks * 512 for path in paths) >= default_free_bytes(usage.total)
+        free_bytes = usage.free + replay_files.size_bytes(self._volume.state_dir)
+        return free_bytes - sum(path.lstat().st_blocks * 512 for path in paths) >= default_free_bytes(usage.total)
 
     def _was_rebuilt_lately(self) -> bool:
         """Tell whether damaged data was moved aside on this volume within the last SUSPECT_DAYS."""

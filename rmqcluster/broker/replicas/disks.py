@@ -37,7 +37,7 @@ def parse(answer: object, node: str) -> dict[str, MemberDisk]:
 def _disk(measurement: Mapping[str, Any]) -> MemberDisk | None:
     """Return one member's disk, with the space that is left above its alarm's limit, or None if that is unknown."""
     available = _AVAILABLE_KIB.search(measurement["df"])
-    free = int(available[1]) * 1024 if available else measurement["free"]
+    free = int(available[1]) * 1024 + measurement.get("replay_bytes", 0) if available else measurement["free"]
     if free is None or measurement["limit"] is None:
         return None
     replicas = {(vhost, name): int(size) for vhost, name, size in measurement["replicas"]}

@@ -11,6 +11,7 @@ import click
 from rmqcluster.access.operator_side import Operator
 from rmqcluster.backups.reading.brokers import BackupRequest
 from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.replay.requests import ReplayLogRequest
 from rmqcluster.backups.restoring.message_requests import BackupMessagesRequest
 from rmqcluster.backups.storing.points import aside, point_list
 from rmqcluster.backups.storing.points.point_list import PointList
@@ -91,4 +92,7 @@ def site_of(deployment: AnyDeployment) -> BackupSite:
     def ask_about_messages(verb: str, argument: Any, operator: Operator | None) -> Any:
         return deployment.target.ask(BackupMessagesRequest(verb, argument), operator)
 
-    return BackupSite(ask, deployment.task_database, ask_about_messages)
+    def ask_about_replay(verb: str, argument: Any, operator: Operator | None) -> Any:
+        return deployment.target.ask(ReplayLogRequest(verb, argument), operator)
+
+    return BackupSite(ask, deployment.task_database, ask_about_messages, ask_about_replay)

@@ -7,6 +7,7 @@ import click
 
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.restoring import rehearsing, restore_mark
+from rmqcluster.backups.restoring.message_restoring import RestoreOptions
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.backup_site import site_of
 from rmqcluster.cli.maintain.wanted_backup import WantedBackup
@@ -16,7 +17,7 @@ from rmqcluster.errors import ExitCode
 
 def run_rehearsal(deployment: AnyDeployment, wanted: WantedBackup, choice: QueueChoice, *, as_json: bool) -> int:
     """Rehearse the restore of a backup, and print the result. The exit code is DEGRADED unless all has arrived."""
-    with wanted.opened(deployment, None, QueueChoice()) as found:
+    with wanted.opened(deployment, None, RestoreOptions()) as found:
         source = found.source
         for line in source.lines:
             click.echo(line, err=as_json)

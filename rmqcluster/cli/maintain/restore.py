@@ -13,6 +13,7 @@ from rmqcluster.backups.model.backup import Backup
 from rmqcluster.backups.model.contents import BACKUP_PARAMETER, RESTORE_PARAMETER, QueueName
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.replay import unfinished
 from rmqcluster.backups.restoring import message_reports, reports, restore_mark, restoring, sources
 from rmqcluster.backups.restoring.message_restoring import RestoreOptions
 from rmqcluster.backups.restoring.restore_plan import (
@@ -131,7 +132,7 @@ def restore(
             return _on_blank_hosts(deployment, wanted, options, run, skip_refused=skip_refused)
         if hosts is not None:
             raise click.UsageError("--hosts is for a whole restore with FILE or --from, in an empty directory")
-        with wanted.opened(deployment, only, options.choice, takes_over=take_over) as found:
+        with wanted.opened(deployment, only, options) as found:
             source = found.source
             if only is None and source.backup.directory and not found.has_own_key:
                 source = replace(source, lines=(*source.lines, OTHER_SECRETS), asks=True)
@@ -155,7 +156,7 @@ def _on_blank_hosts(
 
     if wanted.file is None and wanted.at is None:
         wanted = replace(wanted, at=restore_progress.begun_from())
-    with wanted.opened(deployment, None, options.choice, takes_over=True) as found:
+    with wanted.opened(deployment, None, replace(options, takes_over=True)) as found:
         site = lost_site.rebuild(found, wanted.address, wanted.hosts, run)
         if run.only_plan:
             return int(ExitCode.OK)
@@ -172,7 +173,7 @@ def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:
     site = site_of(deployment)
     running = site.contents()
     is_whole = contents.is_unfinished(running)
-    is_unfinished = is_whole or bool(contents.needed_stamps(running))
+    is_unfinished = is_whole or bool(contents.needed_stamps(running) or unfinished.begun(running))
     effect = "no restore point is made" if is_whole else "its backup is kept"
     text = f"a restore is unfinished, so {effect}" if is_unfinished else "no restore is unfinished"
     if is_unfinished and not run.only_plan:
@@ -184,6 +185,7 @@ def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:
             restore_mark.clear(site)
             restore_progress.end_for(deployment)
         restore_mark.release_all(site)
+        unfinished.abandon(site, running)
         text = "done: the restore is given up. What it has restored stays"
     echo_json({"was_unfinished": is_unfinished}) if run.as_json else click.echo(text)
     return int(ExitCode.OK)
@@ -212,6 +214,7 @@ def run_restore(
     """
     for line in source.lines:
         click.echo(line, err=run.as_json)
+    options = replace(options, is_from_log=source.mark is not None)
     backup, restore_plan = _planned(site, source, only, options, skip_refused=skip_refused)
     document = reports.plan_json(backup, restore_plan) | dict(source.fields)
     if run.only_plan and run.as_json:
@@ -240,7 +243,7 @@ def _carry_out(
     options = restore_plan.options
     try:
         with waiting_for("the restore", warn) as say:
-            restored = restoring.carry_out(site, backup, restore_plan, say)
+            restored = restoring.carry_out(site, backup, restore_plan, say, source.mark)
     except (RmqclusterError, KeyboardInterrupt, SystemExit):
         _say_how_to_continue(source, restore_plan)
         raise

@@ -1,22 +1,25 @@
 """Opens the backup file or the restore point that the arguments of `restore` name."""
 
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 
 import click
 
-from rmqcluster.backups.model.message_choice import QueueChoice
-from rmqcluster.backups.restoring import point_choice, sources
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring import point_choice, replay_choice, sources
+from rmqcluster.backups.restoring.message_restoring import RestoreOptions
 from rmqcluster.backups.restoring.point_choice import WantedTime
 from rmqcluster.backups.restoring.sources import RestoreSource
 from rmqcluster.backups.storing.points.point_list import PointList
 from rmqcluster.base.moments import parse_moment
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain.backup_site import keys_of, points_of, site_of
+from rmqcluster.cli.terminal import warn
 from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
 
 _WITH_SECONDS = re.compile(r"\d:\d\d:\d\d")
@@ -46,14 +49,12 @@ class WantedBackup:
             raise click.UsageError("--at and --from choose a restore point, so they take no FILE")
 
     @contextmanager
-    def opened(
-        self, deployment: AnyDeployment, only: str | None, choice: QueueChoice, *, takes_over: bool = False
-    ) -> Iterator[FoundBackup]:
+    def opened(self, deployment: AnyDeployment, only: str | None, options: RestoreOptions) -> Iterator[FoundBackup]:
         """Choose the backup for this part or these queues, and keep it open for the block.
 
-        A cluster that `takes_over` need not be running yet, and may want the points of its own successor.
+        A cluster that takes over need not be running yet, and may want the points of its own successor.
         """
-        time = None
+        time, choice = None, options.choice
         if self.at is not None:
             time = WantedTime(parse_moment(self.at, datetime.now(UTC)), bool(_WITH_SECONDS.search(self.at)))
         site = site_of(deployment)
@@ -64,11 +65,23 @@ class WantedBackup:
             with sources.from_path(site, self.file, keys.points if keys else None, only, choice) as source:
                 yield FoundBackup(source, keys, has_own_key)
             return
-        with points_of(deployment, keys, self.address) as points:
+        with ExitStack() as stack:
+            points = cache(lambda: stack.enter_context(points_of(deployment, keys, self.address)))
             if self.is_rehearsed:
-                source = point_choice.for_rehearsal(points, time)
+                source = point_choice.for_rehearsal(points(), time)
             elif choice.is_everything:
-                source = point_choice.whole(points, time, only, choice.as_typed, None if takes_over else site)
+                source = point_choice.whole(points(), time, only, choice.as_typed, None if options.takes_over else site)
+            elif exact := self._exactly(site, options, points):
+                yield FoundBackup(exact, keys, has_own_key)
+                return
             else:
-                source = point_choice.for_queues(site, points, time, choice)
-            yield FoundBackup(source, keys, has_own_key, points)
+                source = point_choice.for_queues(site, points(), time, choice)
+            yield FoundBackup(source, keys, has_own_key, points())
+
+    def _exactly(
+        self, site: BackupSite, options: RestoreOptions, points: Callable[[], PointList]
+    ) -> RestoreSource | None:
+        """Ask the replay log, unless the operator has chosen the backup, or several queues."""
+        if (self.at, self.address) != (None, None) or len(set(options.choice.names)) != 1:
+            return None
+        return replay_choice.for_loss(site, options, points, warn)

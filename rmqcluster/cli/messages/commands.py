@@ -11,7 +11,7 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import wraps
 from itertools import count
 from pathlib import Path
@@ -23,7 +23,7 @@ from rmqcluster.base.amounts import quantity
 from rmqcluster.base.moments import in_both_zones
 from rmqcluster.base.text import listed, printable
 from rmqcluster.cli.completing import queue_names, vhost_names
-from rmqcluster.cli.forwarding import TypedTime
+from rmqcluster.cli.messages import choosing
 from rmqcluster.cli.runner import recorded
 from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.cli.terminal import ECHO_SECONDS, echo_json, echo_result, ended_in_order, warn
@@ -50,36 +50,23 @@ FORCE = click.option(
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
-PERIOD = (
-    click.option("--since", type=TypedTime(), help="Begin a stream at this time, such as 14:04 or 30m (ago)."),
-    click.option("--until", type=TypedTime(), help="End a stream before this time."),
-)
-
-
-def _export_request(options: dict[str, Any]) -> MessageRequest:
-    """Build the request of `peek` or `export`, and say how its times were understood."""
-    period = {name: int(moment.timestamp()) for name in ("since", "until") if (moment := options.get(name))}
-    options = {**options, **period}
-    request = MessageRequest("export", **options)
-    ends = (("from", request.since), ("before", request.until))
-    words = [f"{end} {in_both_zones(datetime.fromtimestamp(at, UTC))}" for end, at in ends if at is not None]
-    if request.since is not None and request.until is not None and request.since >= request.until:
-        raise click.UsageError(f"no time is {' on and '.join(words)}; --since has to be the earlier one")
-    if words:
-        _note(f"reading the entries {', '.join(words)}")
-    return request
-
-
 def peek(ask: Ask, as_json: bool, **options: Any) -> int:
-    """Show the first messages of QUEUE. They stay there, in their order."""
+    """Show the first messages of QUEUE. They stay there, in their order.
+
+    With --consumed, or with what a message must have, it looks in the replay log.
+    """
     numbers = count(1)
 
     def show(message: dict[str, Any]) -> None:
         echo_json(message, indent=None) if as_json else click.echo(message_text(next(numbers), message))
 
-    result = files.peek(ask, _export_request(options), show, _note)
+    request = choosing.export_request(options, _note)
+    result = files.peek(ask, request, show, _note)
     if not result["messages"]:
-        warn(f"no message waits in {printable(result['queue'])}")
+        where = (
+            "no message waits in" if isinstance(request, MessageRequest) else "the replay log has no such message of"
+        )
+        warn(f"{where} {printable(result['queue'])}")
     return int(ExitCode.OK)
 
 
@@ -110,7 +97,7 @@ def move(ask: Ask, as_json: bool, **options: Any) -> int:
 def export(ask: Ask, as_json: bool, file: Path, **options: Any) -> int:
     """Copy the messages of QUEUE to a new FILE, as JSON Lines."""
     with recorded() if options["remove"] else nullcontext(), _progress(ends_batches=False) as report:
-        result = files.export(ask, _export_request(options), file, report, _note)
+        result = files.export(ask, choosing.export_request(options, _note), file, report, _note)
     verb = "moved" if options["remove"] else "copied"
     return echo_result(as_json, result, f"{verb} {_counted(result)} of {printable(result['queue'])} to {file}")
 
@@ -175,7 +162,7 @@ def message_text(number: int, message: dict[str, Any]) -> str:
     lines = [f"message {number}: {len(body):,} bytes"]
     if "time" in message:
         lines.append(f"  time: {in_both_zones(datetime.fromisoformat(message['time']))}")
-    lines += [f"  {name}: {_shown(message[name])}" for name in ("exchange", "routing_key")]
+    lines += [f"  {name}: {_shown(message[name])}" for name in ("reason", "exchange", "routing_key") if name in message]
     lines += [f"  {name}: {_shown(value)}" for name, value in properties.items()]
     lines += [f"  header {_shown(name)} ({kind}): {_shown(_plain(kind, value))}" for name, kind, value in headers]
     return "\n".join([*lines, f"  body: {_shown(body)}"])
@@ -207,7 +194,12 @@ def _counted(result: dict[str, Any]) -> str:
 
 
 PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
-    peek: (QUEUE, VHOST, click.option("--limit", type=click.IntRange(1), default=PEEKED, show_default=True), *PERIOD),
+    peek: (
+        QUEUE,
+        VHOST,
+        click.option("--limit", type=click.IntRange(1), default=PEEKED, show_default=True),
+        *choosing.OPTIONS,
+    ),
     move: (
         *(QUEUE, click.argument("target", required=False, shell_complete=queue_names), VHOST),
         click.option(
@@ -226,7 +218,7 @@ PARAMETERS: dict[Callable[..., int], tuple[Decorator, ...]] = {
         *(LIMIT, FORCE),
     ),
     export: (
-        *(QUEUE, FILE, VHOST, LIMIT, *PERIOD),
+        *(QUEUE, FILE, VHOST, LIMIT, *choosing.OPTIONS),
         click.option(
             "--remove", is_flag=True, help="Remove the messages from the queue once they have been written to disk."
         ),

@@ -36,6 +36,7 @@ from rmqcluster.cluster.core.queues.facts import QueueReport
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remarks import Blocker, Code, Hold, QueueNote
+from rmqcluster.cluster.core.replay_log import ReplayLogState
 from rmqcluster.cluster.core.risks import BackupFacts, TlsState
 
 T = TypeVar("T")
@@ -145,6 +146,7 @@ class Announcement:
     release: str = ""  # the version of rmqcluster that it runs; "" if that is unknown
     unfinished_rollout: str | None = None  # lease holder only: describes the last rollout, if that stopped half-way
     ineffective: tuple[IneffectiveAction, ...] = ()  # its actions that report success and have no effect
+    replay_log: ReplayLogState | None = None  # None if it keeps none
 
     @property
     def has_identity(self) -> bool:

@@ -115,6 +115,7 @@ BOOT_STEP = Feature(
     "3.13.0", ("finding the replicas of deleted queues", "choosing classic for queues that cannot be quorum queues")
 )
 MESSAGE_BACKUPS = Feature("4.2.0", ("backing up and restoring messages",))
+REPLAY_LOG = Feature("4.3.0", ("replaying consumed messages",))
 WORKLOAD_WARNINGS = Feature("3.13.0", ("warning of applications' mistakes",), ends_at_newest=False)
 UPGRADE_CHECKS = Feature("3.10.0", ("checking an upgrade's requirements",))
 PURGE_RECORDS = Feature("3.10.0", ("recording purges and deletions of queues",))
@@ -126,6 +127,7 @@ _FEATURES = (
     JANITOR,
     BOOT_STEP,
     MESSAGE_BACKUPS,
+    REPLAY_LOG,
     WORKLOAD_WARNINGS,
     UPGRADE_CHECKS,
     PURGE_RECORDS,

@@ -132,8 +132,9 @@ def described(picture: Picture) -> BackupStatus | None:
         gaps = tuple(PointGap(gap.kind, gap.queues, gap.messages, gap_words(gap)) for gap in last.gaps)
         also_on = record.copy.host if record.copy and record.is_last_copied else None
         point = PointStatus(last.number, at, reading.age(at) or 0.0, last.place, last.is_local, gaps, also_on)
+    reach_seconds, replay_words = _replay_log(picture)
     return BackupStatus(
-        _summary(reading, point),
+        _summary(reading, point) + replay_words,
         age_seconds=reading.age(facts.newest_at),
         messages_age_seconds=reading.age(facts.newest_messages_at),
         every_seconds=record.every_seconds if record else None,
@@ -141,7 +142,22 @@ def described(picture: Picture) -> BackupStatus | None:
         complete_point_age_seconds=reading.age(record.complete_at) if record else None,
         obstacle=record.obstacle.kind if record and record.obstacle else None,
         oldest_point_age_seconds=reading.age(record.oldest_at) if record else None,
+        replay_reach_seconds=reach_seconds,
     )
+
+
+def _replay_log(picture: Picture) -> tuple[int | None, str]:
+    """Return how far back a majority of the replay logs reach, and the clauses that say so and name any that fails.
+
+    A confirmed message was written by a majority, so at least one of those has it.
+    """
+    announcements = picture.sources.store.announcements if picture.sources.store else {}
+    states = {node: said.replay_log for node, said in sorted(announcements.items()) if said.replay_log}
+    if not states:
+        return None, ""
+    reach_seconds = sorted(state.reach_seconds or 0 for state in states.values())[(len(states) - 1) // 2]
+    troubles = "".join(f", but not on {node} ({state.trouble})" for node, state in states.items() if state.trouble)
+    return reach_seconds, f"; the replay log reaches back {duration(reach_seconds)}{troubles}"
 
 
 def _summary(reading: _Reading, point: PointStatus | None) -> str:

@@ -236,6 +236,7 @@ class BackupStatus:
     complete_point_age_seconds: float | None  # of the newest point that lacks nothing that could be saved
     obstacle: str | None  # the `ObstacleKind` that has stopped the last attempt
     oldest_point_age_seconds: float | None = None  # how far back the points reach
+    replay_reach_seconds: int | None = None  # how far back the replay log does
 
 
 @dataclass(frozen=True, slots=True)

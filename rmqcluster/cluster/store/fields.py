@@ -34,6 +34,7 @@ from rmqcluster.cluster.core.progress import WorkProgress
 from rmqcluster.cluster.core.queues.plugin_data import MnesiaPlugin, PluginData, PluginTable
 from rmqcluster.cluster.core.queues.single_copies import AtRisk, MemberCount, OnlyCopies, SingleCopies
 from rmqcluster.cluster.core.remarks import RemarkPart, read_blocker, read_hold, read_note
+from rmqcluster.cluster.core.replay_log import ReplayLogState
 from rmqcluster.cluster.core.risks import BackupFacts, TlsState
 
 NAMES_LIMIT = 256  # the most node names that are read: a cluster's members, with room for other nodes
@@ -296,6 +297,7 @@ _ANNOUNCEMENT = record(
         link_findings: "links",
         each(node): "reaches",
         _backups: "backups",
+        record(ReplayLogState, {maybe(number): "reach_seconds", amount: "size_bytes"}, {text: "trouble"}): "replay_log",
         _single_copies: "single_copies",
         each(record(OnlyCopies, {node: "node", number: "count", _short_texts: "labels"})): "only_copies",
         _plugin_data: "plugin_data",

@@ -35,6 +35,7 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.MQTT_QUORUM_SESSIONS,
     table.COPY_RESULTS,
     table.REPLICAS_MAX,
+    table.REPLAY_HOURS,
     table.ACCEPTED_RABBITMQ,
 )
 # The values with which a new demo starts, unless the user gives others.
@@ -44,6 +45,7 @@ OF_NEW_DEMO = {
     table.MQTT_QUORUM_SESSIONS.name: str(True),
     table.COPY_RESULTS.name: str(False),
     table.REPLICAS_MAX.name: "7",
+    table.REPLAY_HOURS.name: "24",
 }
 OWN_APPLICATION = "MQ_APP1_"  # the demo has this account anyway
 Values = Mapping[str, str]  # by the variable's name; "" means that it is not set

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from rmqcluster.base.atomic import delete, write_file
+from rmqcluster.broker.node import replay_files
 
 MARK = "rmqcluster-copy"
 _OURS = "rmqcluster"
@@ -50,7 +51,10 @@ class DataDirectory:
         ]
 
     def files(self) -> Iterator[tuple[Path, os.stat_result]]:
-        """Yield each path relative to `base` with its status, a directory before its content."""
+        """Yield each path relative to `base` with its status, a directory before its content.
+
+        That leaves out the replay log, which counts as free space.
+        """
         pending = self.entries()
         while pending:
             path = pending.pop()
@@ -58,7 +62,9 @@ class DataDirectory:
                 status = path.lstat()
                 yield path.relative_to(self.base), status
                 if stat.S_ISDIR(status.st_mode):
-                    pending += path.iterdir()
+                    pending += (
+                        each for each in path.iterdir() if each != self.state_directory / replay_files.DIRECTORY
+                    )
 
     def size_bytes(self) -> int:
         return sum(status.st_size for _, status in self.files())

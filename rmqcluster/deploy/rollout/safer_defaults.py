@@ -37,6 +37,7 @@ def _safer_settings(size: int, is_on_hosts: bool) -> Iterator[tuple[str, str, st
     yield "RMQCLUSTER_QUORUM_VHOSTS", "all", "durable queues survive a lost disk. `up` asks before it converts any"
     build = "" if is_on_hosts else ". Run `build` first"
     yield "BACKUP", "1", f"a restore point every minute, to undo a purge or, with BACKUP_TO, a lost site{build}"
+    yield "RMQCLUSTER_REPLAY_HOURS", "24", "consumed messages can be replayed for a day, and stay on the disks so long"
     if size > DEFAULT_REPLICAS:
         yield "RMQCLUSTER_REPLICAS_MAX", "7", "queues survive two lost disks. Each member needs room for all queues"
     if is_on_hosts:

@@ -20,12 +20,14 @@ from rmqcluster.base.process.streams import CHUNK_BYTES
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import Say, printable
 from rmqcluster.errors import CommandFailed, OperationRefused
+from rmqcluster.operate.messages.consumed import ConsumedRequest
 from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.transfer.export_format import read_export
 from rmqcluster.operate.transfer.mover import Progress
 
 # Has a request carried out where the brokers can be reached, and returns the answer.
-Ask = Callable[[MessageRequest, Operator], dict[str, Any]]
+Ask = Callable[[MessageRequest | ConsumedRequest, Operator], dict[str, Any]]
+ExportRequest = MessageRequest | ConsumedRequest
 
 
 class LocalOperator:
@@ -85,13 +87,13 @@ class _Viewer(LocalOperator):
 
 
 def peek(
-    ask: Ask, request: MessageRequest, show: Callable[[dict[str, Any]], object], say: Say | None = None
+    ask: Ask, request: ExportRequest, show: Callable[[dict[str, Any]], object], say: Say | None = None
 ) -> dict[str, Any]:
     """Run an export, but pass each message to `show` instead of writing a file. Return the request's answer."""
     return ask(request, _Viewer(show, say))
 
 
-def export(ask: Ask, request: MessageRequest, path: Path, report: Progress, say: Say | None = None) -> dict[str, Any]:
+def export(ask: Ask, request: ExportRequest, path: Path, report: Progress, say: Say | None = None) -> dict[str, Any]:
     """Export messages to the new file `path`, and return the request's answer.
 
     A copy is written under a temporary name, so it appears whole or not at all. With `request.remove`, messages go

@@ -204,7 +204,8 @@ def _check_source(queue: Row, limits: DropLimits, request: MessageRequest) -> No
     if consumes and queue["type"] == "stream":
         raise OperationRefused(f"{name} is a stream, and keeps its messages; export and import them", code="stream")
     if (request.since, request.until) != (None, None) and queue["type"] != "stream":
-        raise OperationRefused(f"{name} is no stream, and keeps no times; leave out --since and --until", code="stream")
+        advice = "leave out --since and --until. For what has left it in that time, add --consumed"
+        raise OperationRefused(f"{name} is no stream, and keeps no times; {advice}", code="stream")
     if limits.deliveries >= UNREACHED_LIMIT or (consumes and request.force):
         return
     risk = "an interruption would count as one" if consumes else "looking at it counts as one"

@@ -17,6 +17,8 @@ from rmqcluster.access.operator_side import Operator
 from rmqcluster.access.session import Session
 from rmqcluster.backups.reading import brokers
 from rmqcluster.backups.reading.brokers import BackupRequest
+from rmqcluster.backups.replay import requests as replay_requests
+from rmqcluster.backups.replay.requests import ReplayLogRequest
 from rmqcluster.backups.restoring import message_requests
 from rmqcluster.backups.restoring.message_requests import BackupMessagesRequest
 from rmqcluster.backups.restoring.rehearsing import RehearsalRequest
@@ -39,7 +41,9 @@ from rmqcluster.deploy.swarm.draining_tasks import DrainingTasksRequest
 from rmqcluster.errors import BrokerUnavailable, ConfigurationError, RmqclusterError
 from rmqcluster.operate import command_reports, contents, framing, purge_point
 from rmqcluster.operate.command_reports import CommandReport
+from rmqcluster.operate.messages import consumed
 from rmqcluster.operate.messages import requests as messages
+from rmqcluster.operate.messages.consumed import ConsumedRequest
 from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.messages.requests import MessageRequest
 from rmqcluster.operate.migration import requests as migration
@@ -68,12 +72,14 @@ Request = (
     BackupRequest
     | BackupMessagesRequest
     | CommandReport
+    | ConsumedRequest
     | ContentsRequest
     | MessageRequest
     | MigrationRequest
     | PurgePointRequest
     | PurgeRequest
     | RehearsalRequest
+    | ReplayLogRequest
 )
 
 
@@ -164,6 +170,7 @@ _KINDS: Mapping[type, _RequestKind] = {
     BackupRequest: _RequestKind("backup", _backup),
     BackupMessagesRequest: _RequestKind("messages of a backup", message_requests.answer),
     CommandReport: _RequestKind("command report", command_reports.record),
+    ConsumedRequest: _RequestKind("consumed messages", consumed.answer),
     ContentsRequest: _RequestKind("contents", _contents),
     DrainingTasksRequest: _RequestKind(DrainingTasksRequest.KIND, _draining_tasks),
     MessageRequest: _RequestKind("messages", messages.answer),
@@ -172,6 +179,7 @@ _KINDS: Mapping[type, _RequestKind] = {
     PurgePointRequest: _RequestKind("point before a purge", _purge_point),
     PurgeRequest: _RequestKind("purge", _purge),
     RehearsalRequest: _RequestKind("rehearsal", _rehearsal),
+    ReplayLogRequest: _RequestKind("replay log", replay_requests.answer),
 }
 
 

@@ -41,7 +41,7 @@ SHORT_MAX = 255  # the bytes of an AMQP short string
 EXPIRATION_MAX = 315_360_000_000  # ten years, in milliseconds
 _TAGS = {name: tag for tag, (name, _) in FIELD_TYPES.items()}
 _NO_MEMORY = "there is not enough memory here to read it; a line takes about five times its length"
-_KEYS = {"exchange", "routing_key", "properties", "body", "time"}
+_KEYS = {"exchange", "routing_key", "properties", "body", "time", "reason"}
 
 
 def first_line(vhost: str, queue: str) -> bytes:
@@ -49,10 +49,10 @@ def first_line(vhost: str, queue: str) -> bytes:
     return _line({"format": FORMAT, "version": VERSION, "vhost": vhost, "queue": queue})
 
 
-def message_line(message: RawMessage, time: datetime | None = None) -> bytes:
+def message_line(message: RawMessage, time: datetime | None = None, reason: str = "") -> bytes:
     """Return the line for one message. Raises OperationRefused if it could not be imported again.
 
-    `time` is when a stream has received it, which an import ignores.
+    `time` is when a stream has received it, or when it has left its queue for this `reason`. An import ignores both.
     """
     if len(message.properties) > PROPERTIES_BYTES_MAX:
         raise OperationRefused(f"a message has over {PROPERTIES_BYTES_MAX} bytes of properties, and cannot be exported")
@@ -60,6 +60,7 @@ def message_line(message: RawMessage, time: datetime | None = None) -> bytes:
     body = _text(message.body) if len(message.body) <= TEXT_BYTES_MAX else _base64(message.body)
     route = {"exchange": _text(message.exchange), "routing_key": _text(message.routing_key)}
     received = {"time": time.isoformat()} if time else {}
+    received |= {"reason": reason} if reason else {}
     return _line({**received, **route, "properties": properties, "body": body})
 
 

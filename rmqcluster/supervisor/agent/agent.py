@@ -30,6 +30,7 @@ from rmqcluster.cluster.core.queues import notes as queue_notes
 from rmqcluster.cluster.core.queues import plugin_data, single_copies
 from rmqcluster.cluster.core.records import Identity, Snapshot
 from rmqcluster.cluster.core.remarks import QueueNote
+from rmqcluster.cluster.core.replay_log import ReplayLogState
 from rmqcluster.cluster.core.risks import BackupFacts, TlsState
 from rmqcluster.cluster.rules import announcement as announcing
 from rmqcluster.cluster.rules.engine import Rule, decide
@@ -87,6 +88,7 @@ class Agent:
         self.tls_state: Callable[[], TlsState | None] = lambda: None
         self.parse_backups: Callable[[str, str], BackupFacts | None] = lambda _backup, _points: None
         self.login_checks: Callable[[], tuple[LoginCheck, ...] | None] = lambda: None
+        self.replay_log: Callable[[], ReplayLogState | None] = lambda: None
         self.disk_health: Callable[[bool], DiskHealth | None] = lambda _is_broker_down: None
         self.follow_installation: Callable[[], str | None] = lambda: None
         self.unfinished_rollout: Callable[[], str | None] = lambda: None
@@ -287,6 +289,7 @@ class Agent:
         announcement = replace(
             announcing.announcement(observation, decision, self._identity, self._notes(observation), troubles),
             tls=self.tls_state(),
+            replay_log=self.replay_log(),
             ineffective=memory.ineffective_actions(),
         )
         announcement = replace(announcement, logins=self.login_checks(), pending_version=self._pending_version)

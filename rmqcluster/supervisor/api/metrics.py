@@ -221,6 +221,8 @@ OF_CLUSTER: tuple[tuple[str, str, ReadOfCluster], ...] = (
      _of_backups(lambda backups: backups.complete_point_age_seconds)),
     ("rmqcluster_restore_point_oldest_age_seconds", "Since the oldest one that is kept.",
      _of_backups(lambda backups: backups.oldest_point_age_seconds)),
+    ("rmqcluster_replay_log_reach_seconds", "How far back consumed messages can be replayed.",
+     _of_backups(lambda backups: backups.replay_reach_seconds)),
     ("rmqcluster_restore_point_local", "Is the last one only on local volumes?",
      _of_last_point(lambda point: point.is_local)),
 )

@@ -60,10 +60,12 @@ from rmqcluster.broker.node.ctl import Ctl
 from rmqcluster.broker.node.file_check import FileChecker
 from rmqcluster.broker.node.files import DataVolume
 from rmqcluster.broker.node.move_mark import refuse_marked
+from rmqcluster.broker.node.replay_checkpoints import CheckpointWriter
 from rmqcluster.broker.node.shortage import find_shortage
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.broker.workload.sampler import Sampler
 from rmqcluster.cluster.core.differences import MemberFiles, member_files
+from rmqcluster.cluster.core.model import Observation
 from rmqcluster.cluster.core.records import Identity, Snapshot
 from rmqcluster.cluster.core.task_health import TaskHealth
 from rmqcluster.cluster.store import backup_records, history_exchange
@@ -97,6 +99,7 @@ from rmqcluster.supervisor.run.installation import InstallationWatch
 from rmqcluster.supervisor.run.links import LinkService
 from rmqcluster.supervisor.run.loss_watch import LossWatch
 from rmqcluster.supervisor.run.notifier import Notifier
+from rmqcluster.supervisor.run.replay_log import CheckpointWatch, ReplayLogKeeper
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
 
 JOURNAL_SECONDS = 0.4  # how long the log may take to flush at exit; a part of `budget.RESERVE_SECONDS`
@@ -294,6 +297,7 @@ def _run(site: Site, python: Interpreter) -> int:
     steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent) + history.steppers
     steppers += [*_name_and_certificate_steppers(site, agent), _link_stepper(site, agent, ctl, broker)]
 
+    steppers += _replay_steppers(site, agent, ctl)
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
     janitor_watch = _janitor_watch(site, ctl, worker)
@@ -407,6 +411,16 @@ def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
     agent.disk_health = probe.health
     agent.file_watch = files
     return [Stepper("disk", probe.step, site.journal), files_stepper]
+
+
+def _replay_steppers(site: Site, agent: Agent, ctl: Ctl) -> list[Stepper]:
+    def observed() -> Observation | None:
+        return agent.snapshot.observation if agent.snapshot else None
+
+    keeper = ReplayLogKeeper(site.settings, site.volume, observed)
+    checkpoints = CheckpointWatch(keeper, CheckpointWriter(ctl.read_json), observed)
+    agent.replay_log = checkpoints.state
+    return [Stepper("replay log", keeper.step, site.journal), Stepper("checkpoints", checkpoints.step, site.journal)]
 
 
 def _read_tasks(settings: Settings, agent: Agent) -> TaskHealth:

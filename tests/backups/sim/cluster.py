@@ -11,7 +11,6 @@ from rmqcluster.backups.model.held import ROW, ROW_COUNT
 from rmqcluster.backups.reading import brokers, definitions
 from rmqcluster.broker.definitions.reading import identity
 from rmqcluster.broker.node import purge_detector
-from rmqcluster.broker.node import purge_detector
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
 from tests.backups.sim.ledger import Cut, Entry, Ledger, Loss
 

@@ -21,6 +21,7 @@ from rmqcluster.backups.deciding.turn import InstanceTurn
 from rmqcluster.backups.model import held
 from rmqcluster.backups.model.message_choice import QueueChoice
 from rmqcluster.backups.reading import brokers, cut, definitions, leader_reports
+from rmqcluster.backups.replay.requests import ReplayLogRequest
 from rmqcluster.backups.restoring import batch_source, message_requests, sources
 from rmqcluster.backups.service import copies, loop, maker, peers
 from rmqcluster.backups.service.loop import BackupService
@@ -266,7 +267,7 @@ class World:
         """Return what the status says about points, and its risks by their kind."""
         facts = self._inspect(cluster or self.shop)
         holder = SimpleNamespace(node=NODE, backups=facts, inspected_seconds=0)
-        members = {host: SimpleNamespace(host=host) for host in self.network.hosts}
+        members = {host: SimpleNamespace(host=host, replay_log=None) for host in self.network.hosts}
         store = SimpleNamespace(written={NODE: self.true_seconds()}, announcements=members)
         picture = SimpleNamespace(coordinator=holder, sources=SimpleNamespace(store=store))
         return status.described(picture), {kind: risk for kind, risk in status.risks(picture) if risk}
@@ -305,6 +306,8 @@ class World:
         def ask(request, operator=None):
             if isinstance(request, message_requests.BackupMessagesRequest):
                 return message_requests._VERBS[request.verb](process.brokers, request.argument, operator)
+            if isinstance(request, ReplayLogRequest):  # Points alone have to do.
+                return {"losses": None}
             cluster = process.brokers.reached(request.verb)
             answers = {
                 "read": cluster.export,

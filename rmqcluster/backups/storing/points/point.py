@@ -148,6 +148,13 @@ class Point:
         read = self._blob_reader(blob for queue in chosen for blob in queue.blobs)
         yield from held.batches(self.queues, read, None if queues is None else set(queues))
 
+    def records(self, key: QueueName) -> Iterator[tuple[int, memoryview]]:
+        """Yield the index and record of each message in a quorum queue's parts, also of some that had left it."""
+        (queue,) = (each for each in self.queues if each.key == key)
+        read = self._blob_reader(part.blob for part in queue.parts)
+        for part in queue.parts:
+            yield from ((index, record) for index, _, _, record in held.rows_of(read(part.blob)))
+
     def count_messages(self) -> list[int]:
         """Return each queue's number of messages. This reads none of them."""
         return [queue.messages for queue in self.saved_queues or ()]

@@ -36,6 +36,9 @@ handle(#{<<"verb">> := <<"survey">>}, _) -> rmqcluster_backup_survey:run();
 handle(#{<<"verb">> := <<"cut">>, <<"step">> := Step} = Request, _) ->
     keep_alive(),
     rmqcluster_backup_cut:step(Step, Request);
+handle(#{<<"verb">> := <<"replay">>, <<"step">> := Step} = Request, Data) ->
+    keep_alive(),
+    rmqcluster_replay:step(Step, Request, Data);
 handle(#{<<"verb">> := <<"evaluate">>, <<"ms">> := Ms}, Text) ->
     keep_alive(),
     {ok, Tokens, _} = erl_scan:string(unicode:characters_to_list(Text)),

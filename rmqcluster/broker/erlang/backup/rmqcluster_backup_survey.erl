@@ -63,6 +63,10 @@ counts(_, Q) ->
     [{messages, Messages}, {message_bytes, Bytes}] = rabbit_amqqueue:info(Q, [messages, message_bytes]),
     [amqqueue:qnode(Q), Messages + 0, Bytes + 0].
 
-%% Returns a member's [Node, FreeBytes, LimitBytes] in a list, which is empty if they are unknown.
+%% Returns a member's [Node, FreeBytes, LimitBytes, ReplayBytes] in a list, which is empty if they are unknown.
 disk(Node) ->
-    [[Node, Free, Limit] || {Free, Limit} <- [catch rmqcluster_limits:disk(Node, answer_ms())], is_number(Free)].
+    try {rmqcluster_limits:disk(Node, answer_ms()), rmqcluster_limits:replay_bytes(Node, answer_ms())} of
+        {{Free, Limit}, Replay} -> [[Node, Free - Replay, Limit, Replay]];
+        _ -> []
+    catch _:_ -> []
+    end.

@@ -17,6 +17,7 @@ measure() ->
         is_integer(Before), is_integer(Last)],
     #{disk_free := Free, disk_limit := Limit} = rmqcluster_limits:gauges(),
     #{replicas => Replicas, logs => Logs, df => try df() catch _:_ -> <<>> end, free => Free, limit => Limit,
+      replay_bytes => rmqcluster_limits:replay_bytes(node(), infinity),
       machine => case file:read_file("/proc/sys/kernel/random/boot_id") of {ok, Id} -> Id; _ -> <<>> end}.
 
 %% Returns the size of a queue's replica. It fails if the queue has none here.

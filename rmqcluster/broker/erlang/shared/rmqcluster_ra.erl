@@ -1,6 +1,7 @@
 %% Finds this broker's Ra servers, such as the replicas of quorum queues, and reads what Ra's tables say about them.
 -module(rmqcluster_ra).
 -export([name/1, uid/1, directory/1, running/0, membership/1, counter/3, save_names/2, inside/3, await_applied/2]).
+-export([applied_term/1, machine_version/1, creation/1]).
 
 %% Returns the name of a quorum queue's Raft group, under which each of its replicas is registered.
 name(Queue) ->
@@ -43,6 +44,22 @@ inside(Server, TimeoutMs, Fun) ->
     Look = fun({Role, Data}) -> throw({result, Fun(Role, element(3, Data), element(8, Data))}) end,
     try sys:replace_state(Server, Look, TimeoutMs)
     catch error:{callback_failed, _, {throw, {result, Result}}} -> Result
+    end.
+
+%% These two read the state that `inside` gives. The term of the last applied entry is null if it needs the disk.
+applied_term(#{last_applied := Applied, log := Log}) ->
+    case ra_log:last_index_term(Log) of
+        {Applied, Term} -> Term;
+        _ -> maps:get(Applied, element(3, ra_log:partial_read([Applied], Log, fun(_, Term, _) -> Term end)), null)
+    end.
+
+machine_version(Server) -> map_get(effective_machine_version, ra_server:overview(Server)).
+
+%% Returns {MachineVersion, Config} with which the replica of a quorum queue that has this id has begun, or `unknown`.
+creation(UId) ->
+    case ra_log:read_config(directory(UId)) of
+        {ok, #{initial_machine_version := Version, machine := {module, rabbit_fifo, Config}}} -> {Version, Config};
+        _ -> unknown
     end.
 
 %% Waits until a quorum queue's leader has applied the messages that have reached it, and fails if it does not answer.

@@ -1,0 +1,83 @@
+"""The record of replays, which lets an interrupted one go on with just the same messages.
+
+A replay writes to the logs that it reads from, and so could push its own source out. The members therefore *hold* its
+files until it has ended, or for a day.
+"""
+
+import hashlib
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from rmqcluster.backups.model.contents import REPLAYS_PARAMETER, Inventory
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.replay.model import ReplayQuery
+
+ENDED_MAX = 200
+
+
+@dataclass(frozen=True, slots=True)
+class BegunReplay:
+    """A replay, or the undoing of a loss, that has begun to write."""
+
+    words: str  # the command that continues it
+    query: ReplayQuery  # with the virtual host, and the ends that make it find the same again
+    checksum: str
+    name: str  # what `ended` lists it as
+    mark: str | None = None
+    point_stamp: float | None = None
+    lines: Sequence[str] = ()  # what its first plan has said of the loss
+
+    @property
+    def key(self) -> str:
+        return hashlib.sha256(json.dumps([self.query.vhost, self.query.name]).encode()).hexdigest()[:16]
+
+
+def begun(running: Inventory, name: str | None = None, vhost: str | None = None) -> list[BegunReplay]:
+    """Return the unfinished replays of the queues with this name, or all."""
+    rows = _record(running)["begun"].values()
+    found = (BegunReplay(**row | {"query": ReplayQuery.from_json(row["query"])}) for row in rows)
+    return [each for each in found if name in (None, each.query.name) and vhost in (None, each.query.vhost)]
+
+
+def ended(running: Inventory) -> list[str]:
+    """Return the names of the last replays that have ended."""
+    return list(_record(running)["ended"])
+
+
+@dataclass(frozen=True, slots=True)
+class ReplayMark:
+    """Records a replay from before its first message until after its last. It needs these `files` of each member."""
+
+    site: BackupSite
+    replay: BegunReplay
+    files: Mapping[str, Sequence[str]]
+
+    def begin(self) -> None:
+        self.site.ask_about_replay("hold", {"keys": [self.replay.key], "files": self.files}, None)
+        record = _record(self.site.contents())
+        _store(self.site, record | {"begun": record["begun"] | {self.replay.key: asdict(self.replay)}})
+
+    def end(self) -> None:
+        record = _record(self.site.contents())
+        others = {key: row for key, row in record["begun"].items() if key != self.replay.key}
+        _store(self.site, {"begun": others, "ended": [*record["ended"], self.replay.name][-ENDED_MAX:]})
+        self.site.ask_about_replay("hold", {"keys": [self.replay.key], "files": {}}, None)
+
+
+def abandon(site: BackupSite, running: Inventory) -> None:
+    """Give up all unfinished replays."""
+    if keys := list((record := _record(running))["begun"]):
+        _store(site, record | {"begun": {}})
+        site.ask_about_replay("hold", {"keys": keys, "files": {}}, None)
+
+
+def _record(running: Inventory) -> dict[str, Any]:
+    """The value is JSON in a text, since RabbitMQ keeps neither null nor an empty object in a parameter."""
+    return {"begun": {}, "ended": [], **json.loads(running.parameter(REPLAYS_PARAMETER).get("record", "{}"))}
+
+
+def _store(site: BackupSite, record: Mapping[str, Any]) -> None:
+    value = {"record": json.dumps(record)}
+    site.ask("declare", {"global_parameters": [{"name": REPLAYS_PARAMETER, "value": value}]})

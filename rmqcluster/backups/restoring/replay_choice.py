@@ -1,0 +1,258 @@
+"""Chooses what `replay` takes from the replay log, and what `restore` takes to undo a purge or a deletion exactly."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from rmqcluster.backups.deciding import choosing
+from rmqcluster.backups.deciding.choosing import BackupOffer, refusal
+from rmqcluster.backups.deciding.rescues import Candidate, Rescue
+from rmqcluster.backups.model.batches import SavedQueue
+from rmqcluster.backups.model.contents import Inventory, needed_stamps
+from rmqcluster.backups.model.losses import LossRecord
+from rmqcluster.backups.reading.message_progress import BatchOperator
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.replay import reports, unfinished
+from rmqcluster.backups.replay.model import Found, Reason, ReplayQuery, SoughtLoss
+from rmqcluster.backups.replay.selection import ReplaySelection
+from rmqcluster.backups.replay.unfinished import BegunReplay, ReplayMark
+from rmqcluster.backups.restoring import restore_mark, sources
+from rmqcluster.backups.restoring.message_restoring import RestoreOptions
+from rmqcluster.backups.restoring.sources import RestoreSource
+from rmqcluster.backups.storing.points.point_list import ListedPoint, PointList
+from rmqcluster.base.amounts import quantity
+from rmqcluster.base.commands import Command, with_names
+from rmqcluster.base.moments import in_both_zones
+from rmqcluster.base.text import Say, printable
+from rmqcluster.cluster.core.queues.purges import LossKind, PlacedLoss
+from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefused, RmqclusterError, WrongArgument
+
+NAME = "the replay log"
+# A loss is sought so far from its time, and then further, since that time is by another member's clock.
+SEARCHED_MS = (15_000, 900_000)
+_ABANDON = Command("restore --abandon")
+
+
+def for_replay(site: BackupSite, query: ReplayQuery, options: RestoreOptions, words: str) -> RestoreSource:
+    """Find what the command with these `words` replays, or has left unfinished. Raises OperationRefused."""
+    running = site.contents()
+    earlier = None if options.starts_over else _unfinished(running, query.name, query.vhost, words)
+    query = earlier.query if earlier else query
+    found = _find(site, query)
+    mark = earlier.mark if earlier else datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    selection = ReplaySelection(site, running, query, found, mark=mark)
+    notes = [f"note: {line}" for line in (*reports.lacks(query, found), *reports.others(query, found))]
+    subject = f"{printable(query.name)} {reports.window_words(query)}"
+    if found.first_ms is None or found.last_ms is None:
+        raise refusal("\n".join([f"the replay log has no such message of {subject}", *notes]))
+    name = f"{selection.checksum[:16]} {options.into or ''}"
+    if name in unfinished.ended(running) and not (earlier or options.starts_over):
+        raise refusal(f"these {found.messages:,} messages have been replayed. To have them twice, add: --start-over")
+    _require_same(earlier, selection)
+    _require_queue(running, running, found.vhost, query.name, options.into)
+    first, last = (in_both_zones(reports.moment(time_ms)) for time_ms in (found.first_ms, found.last_ms))
+    reasons = " or ".join(reason for reason in query.reasons if found.counts.get(reason))
+    lines = (
+        f"The replay log has {quantity(found.messages, 'message')} of {subject}.",
+        f"They were {reasons}, the first at {first} and the last at {last}.",
+    )
+    replay = BegunReplay(words, _repeatable(query, found), selection.checksum, name, mark)
+    fields = {"replay_log": reports.found_json(query, found)}
+    return RestoreSource(
+        NAME, selection, (*lines, *notes), fields, asks=True, mark=ReplayMark(site, replay, found.files)
+    )
+
+
+def for_loss(
+    site: BackupSite, options: RestoreOptions, points: Callable[[], PointList], say: Say
+) -> RestoreSource | None:
+    """Find just the messages that the chosen queue's loss has removed, or return None if the replay log cannot tell.
+
+    Those that were in the queue at the last restore point before the loss come from that. Raises OperationRefused.
+    """
+    choice = options.choice
+    try:
+        rows = site.ask_about_replay("losses", choice.names[0], None)["losses"]
+    except (ConfigurationError, OperationRefused):  # The members' releases may be too old.
+        return None
+    if rows is None:
+        return None
+    losses = LossRecord.from_json({"losses": rows, "since": None}).losses
+    losses = tuple(loss for loss in losses if choice.vhost in (None, loss.vhost) and not loss.is_classic)
+    running, words = site.contents(), with_names("restore", queue=choice.names[0], **_into(options))
+    earlier = None if options.starts_over else _unfinished(running, choice.names[0], choice.vhost, words)
+    if earlier is not None:
+        return _continued(site, running, earlier, _saving(points, running, options))
+    is_begun_from_point = restore_mark.subject(choice, options.into) in needed_stamps(running)
+    if len({loss.vhost for loss in losses}) != 1 or (is_begun_from_point and not options.starts_over):
+        return None
+    try:
+        return _undoing(site, running, losses, _saving(points, running, options), options, words)
+    except _Unknown as error:
+        say(f"note: the replay log cannot tell which messages were lost, so they come from a restore point: {error}")
+        return None
+
+
+class _Unknown(CommandFailed):
+    """The replay log does not show a loss."""
+
+
+def _undoing(
+    site: BackupSite,
+    running: Inventory,
+    losses: Sequence[PlacedLoss],
+    saving: dict[ListedPoint, SavedQueue],
+    options: RestoreOptions,
+    words: str,
+) -> RestoreSource:
+    witnesses = {loss: _witness(loss, saving) for loss in losses}
+    undone = _undone(running, witnesses)
+    loss, others = choosing.largest_of_incident(losses, undone)
+    listed = witnesses[loss]
+    query, found = _sought(site, loss, (listed and saving[listed].listed_at) or 0)
+    point = listed.repository.point(listed.summary.number) if listed else None
+    selection = ReplaySelection(site, running, query, found, point=point)
+    queue = (loss.vhost, loss.queue)
+    _require_queue(running, selection.contents, *queue, options.into)
+    origin = f"{listed.label} and the replay log" if listed else NAME
+    lines = [f"{_what_happened(loss)}. Just those messages come back, from {origin}."]
+    lines += [f"note: {line}" for line in reports.lacks(query, replace(found, gaps=()))]
+    lines += [f"note: {_what_happened(other)}. For those, type:  {_replaying(other)}" for other in others]
+    lines += ["note: these messages have been restored before, so they would come twice"] * (loss in undone)
+    stamp = listed.at.timestamp() if listed else None
+    replay = BegunReplay(words, query, selection.checksum, loss.id, point_stamp=stamp, lines=lines[:1])
+    return _source(site, replay, selection, found, lines, is_emptied=loss not in undone)
+
+
+def _continued(
+    site: BackupSite, running: Inventory, earlier: BegunReplay, saving: dict[ListedPoint, SavedQueue]
+) -> RestoreSource:
+    listed = next((point for point in saving if point.at.timestamp() == earlier.point_stamp), None)
+    if earlier.point_stamp is not None and listed is None:
+        raise refusal(f"the point of an unfinished restore cannot be read. Bring it back, or give that up:  {_ABANDON}")
+    found = _find(site, earlier.query)
+    point = listed.repository.point(listed.summary.number) if listed else None
+    selection = ReplaySelection(site, running, earlier.query, found, point=point)
+    _require_same(earlier, selection)
+    return _source(site, earlier, selection, found, [printable(line, 500) for line in earlier.lines], is_emptied=True)
+
+
+def _source(
+    site: BackupSite,
+    replay: BegunReplay,
+    selection: ReplaySelection,
+    found: Found,
+    lines: Sequence[str],
+    *,
+    is_emptied: bool,
+) -> RestoreSource:
+    backup = Candidate(selection.manifest.at, selection.manifest.cluster_id, None)
+    offer = BackupOffer(backup, emptied=frozenset({(found.vhost, replay.query.name)} if is_emptied else ()))
+    fields = {"replay_log": reports.found_json(replay.query, found)}
+    mark = ReplayMark(site, replay, found.files)
+    return RestoreSource(NAME, selection, tuple(lines), fields, offer, asks=True, mark=mark)
+
+
+def _saving(
+    points: Callable[[], PointList], running: Inventory, options: RestoreOptions
+) -> dict[ListedPoint, SavedQueue]:
+    """Return this cluster's sound points that have all of the chosen queue, the oldest first."""
+    try:
+        found = points().queues(options.choice, needs_vhost=False)
+    except RmqclusterError:
+        return {}
+    own = {point: saved for point, saved in found.items() if point.cluster_id in running.own_ids}
+    return {point: saved[0] for point, saved in own.items() if len(saved) == 1 and _is_whole(point, saved[0])}
+
+
+def _is_whole(point: ListedPoint, saved: SavedQueue) -> bool:
+    return not point.is_damaged and saved.omission is None and saved.listed_at is not None
+
+
+def _witness(loss: PlacedLoss, saving: dict[ListedPoint, SavedQueue]) -> ListedPoint | None:
+    """Return the last point that has read the queue before the loss, if its log shows that."""
+
+    def is_before(saved: SavedQueue) -> bool:
+        is_earlier = loss.kind is LossKind.DELETION or (saved.listed_at or 0) < (loss.index or 0)
+        return is_earlier and not set(saved.replicas).isdisjoint(loss.replicas)
+
+    earlier = [point for point, saved in saving.items() if is_before(saved)]
+    return max(reversed(earlier), key=lambda point: saving[point].listed_at or 0, default=None)
+
+
+def _undone(running: Inventory, witnesses: dict[PlacedLoss, ListedPoint | None]) -> set[PlacedLoss]:
+    """Return the losses that have been undone from the replay log, or from the point just before them."""
+    ended, refills = unfinished.ended(running), sources.refills(running)
+    undone = set()
+    for loss, point in witnesses.items():
+        same_point = [other for other, each in witnesses.items() if each is point]
+        is_refilled = point is not None and (int(point.at.timestamp()), loss.vhost, loss.queue) in refills
+        if loss.id in ended or (is_refilled and loss is same_point[0] and all(o.id not in ended for o in same_point)):
+            undone.add(loss)
+    return undone
+
+
+def _sought(site: BackupSite, loss: PlacedLoss, saved_to: int) -> tuple[ReplayQuery, Found]:
+    """Find the messages of a loss. Raises _Unknown."""
+    at_ms, is_purge = round(1000 * loss.at), loss.kind is LossKind.PURGE
+    sought = SoughtLoss(at_ms, loss.messages if is_purge else None, loss.replicas)
+    reasons = (Reason.PURGED if is_purge else Reason.DELETED,)
+    for searched_ms in SEARCHED_MS:
+        window = (at_ms - searched_ms, at_ms + searched_ms)
+        query = ReplayQuery(loss.queue, loss.vhost, *window, reasons, loss=sought, saved_to=saved_to)
+        try:
+            found = _find(site, query)
+        except (OperationRefused, WrongArgument) as error:
+            raise _Unknown(str(error)) from error
+        if found.messages:
+            return _repeatable(query, found), found
+    raise _Unknown(next(reports.lacks(query, found), "it does not have that loss"))
+
+
+def _find(site: BackupSite, query: ReplayQuery) -> Found:
+    return Found.from_json(site.ask_about_replay("find", query.as_json(), BatchOperator(lambda _: None, "", 0)))
+
+
+def _repeatable(query: ReplayQuery, found: Found) -> ReplayQuery:
+    return replace(query, vhost=found.vhost, ends=found.ends)
+
+
+def _unfinished(running: Inventory, name: str, vhost: str | None, words: str) -> BegunReplay | None:
+    """Return the unfinished replay of this queue. Raises OperationRefused if other `words` have begun it."""
+    for replay in unfinished.begun(running, name, vhost):
+        if replay.words == words:
+            return replay
+        raise refusal(
+            f"messages of {printable(name)} are half restored. To go on with that, type:  "
+            f"{Command(printable(replay.words, 1000))}\nTo give it up:  {_ABANDON}"
+        )
+    return None
+
+
+def _require_same(earlier: BegunReplay | None, selection: ReplaySelection) -> None:
+    if earlier is not None and earlier.checksum != selection.checksum:
+        raise refusal(
+            "this is unfinished, and the replay log no longer shows the same messages. Start all members. Or add "
+            "--start-over, which repeats those that were written"
+        )
+
+
+def _require_queue(running: Inventory, saved: Inventory, vhost: str, name: str, into: str | None) -> None:
+    if into is None and (vhost, name) not in running.queues and (vhost, name) not in saved.queues:
+        option = with_names("", into=name).strip()
+        raise refusal(f"{printable(name)} does not exist. Declare it, or get a plain quorum queue by adding: {option}")
+
+
+def _into(options: RestoreOptions) -> dict[str, str]:
+    return {} if options.into is None else {"into": options.into}
+
+
+def _what_happened(loss: PlacedLoss) -> str:
+    return choosing.what_happened(Rescue((loss.vhost, loss.queue), loss.at, None, loss))
+
+
+def _replaying(loss: PlacedLoss) -> Command:
+    since, until = (datetime.fromtimestamp(int(loss.at) + seconds, UTC) for seconds in (-1, 2))
+    reason = Reason.PURGED if loss.kind is LossKind.PURGE else Reason.DELETED
+    times = {"since": f"{since:%Y-%m-%dT%H:%M:%SZ}", "until": f"{until:%Y-%m-%dT%H:%M:%SZ}"}
+    return Command(with_names("replay", loss.queue, vhost=loss.vhost, **times, reason=reason))
