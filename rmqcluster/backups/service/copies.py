@@ -50,7 +50,7 @@ class VolumeCopies:
         self._path = settings.destination.path
         self._peers = peers
         self._monotonic = monotonic
-        self._alarm_bytes = 0
+        self._alarm_bytes = self._lost_points = 0
         storage = DirectoryStorage(self._path, self._disks)
         bound = Bound(storage, settings.local_limit_bytes, is_chosen=settings.is_limit_chosen)
         self._mirror = VolumeMirror(storage, settings.key, bound, needed_stamps, self._note_cramped)
@@ -122,8 +122,12 @@ class VolumeCopies:
         return 0
 
     def sole_hosts(self) -> set[str]:
-        """Return the hosts that have reported, since the last `news`, that they have points which this one lacks."""
-        return {host for host, copy in list(self._peers.copies.items()) if copy.sole_host == host}
+        """Return the hosts that have reported, since the last `news`, that they have points which this one lacks.
+
+        If a point that was set aside is damaged here, that is any host that has reported.
+        """
+        is_damaged = bool(self._mirror.aside.damaged)
+        return {host for host, copy in list(self._peers.copies.items()) if copy.sole_host == host or is_damaged}
 
     def copy_aside(self, hosts: Collection[str]) -> None:
         """Copy what these hosts have set aside into the working instance's volume, from which all others copy it."""
@@ -150,6 +154,9 @@ class VolumeCopies:
                 raise StorageFailed(f"its backup service does not answer. Let this host reach its port {piped.PORT}")
             self._source = (record.instance, volume, Repository(volume, self._key))
         _, volume, source = self._source
+        if record.lost_points != self._lost_points:  # A new point may have the number of one that has vanished.
+            source.forget()
+            self._lost_points = record.lost_points
         try:
             newest = self._mirror.follow(source)
         except PointTooLarge:

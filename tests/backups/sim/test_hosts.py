@@ -3,9 +3,10 @@
 import pytest
 
 from rmqcluster.backups.storing.points import checking
-from rmqcluster.backups.storing.points.objects import PACKS
+from rmqcluster.backups.storing.points.objects import PACKS, point_name
 from rmqcluster.cluster.core.risks import RiskKind
-from tests.backups.sim.host_judge import has_whole, is_whole
+from tests.backups.sim import judge
+from tests.backups.sim.host_judge import has_whole, is_whole, objects_of
 from tests.backups.sim.judge import ROOMY_BYTES
 from tests.backups.sim.schedule import LIMIT_BYTES
 from tests.backups.sim.world import EVERY_SECONDS, World
@@ -181,6 +182,29 @@ def test_a_restore_does_not_take_another_point_for_its_own_that_has_just_been_se
 
     assert "has just been removed" in world.restore(command, queues=("orders",)).said
     assert world.restore(queues=("orders",)).written == orders
+
+
+@pytest.mark.parametrize("host", "ab")
+def test_a_point_that_was_set_aside_is_copied_again_to_a_host_that_has_lost_its_pack(world, host):
+    fork_after_a_purge(world, lag_seconds=0)
+    before_purge = judge.saved_before(world, world.ledger.losses[-1])
+    world.start("a")
+    world.run(3 * MINUTE)
+    place = world.places[host]
+    pack = max(name for name in objects_of(before_purge) if name.startswith(PACKS))
+    place.harm(place.folders(before_purge)[0] + pack, "cut", world.ledger.next())
+    world.run(3 * MINUTE)
+
+    assert has_whole(before_purge, place)
+
+
+def test_a_standby_copies_a_point_that_has_the_number_of_one_that_was_deleted(world):
+    begin(world, 5)
+    world.run(3 * MINUTE)
+    world.places["a"].harm(point_name(4), "delete", world.ledger.next())
+    world.run(MINUTE)
+
+    assert (world.ledger.points[-1].number, is_whole(world.ledger.points[-1], world.places["b"])) == (4, True)
 
 
 def test_hosts_that_take_turns_do_not_put_off_the_warning_of_uncopied_points(world):

@@ -37,6 +37,7 @@ class AsideUpkeep:
         self._bound = bound
         self._needed_stamps = needed_stamps
         self._note_cramped = note_cramped
+        self.damaged: set[str] = set()  # the names of the points that lack an object, as of the last `fit`
 
     def fit(self, other_bytes: int) -> int:
         """Remove the points that were set aside, once they have expired or do not fit beside `other_bytes`.
@@ -44,19 +45,21 @@ class AsideUpkeep:
         Return the bytes that remain only for their sake.
         """
         if not (folders := aside.folders(self._storage)):
+            self.damaged = set()
             return 0
         listing, sizes = self._upkeep.look()
         now = listing.points[-1].running_seconds if listing.points else 0
         stores = {folder: self._storage.below(folder) for folder in folders}
+        repositories = {folder: Repository(store, self._key) for folder, store in stores.items()}
         upkeeps = {
-            folder: RepositoryUpkeep(Repository(store, self._key), store, self._needed_stamps)
-            for folder, store in stores.items()
+            folder: RepositoryUpkeep(repositories[folder], stores[folder], self._needed_stamps) for folder in folders
         }
         looks = {folder: upkeep.look() for folder, upkeep in upkeeps.items()}
         # A pack that several repositories have is one file with several names.
         everything = {name: size for _, found in looks.values() for name, size in found.items()} | sizes
         room_bytes = self._bound.usable_bytes(everything) - other_bytes
         kept_bytes = 0
+        damaged: set[str] = set()
         counted = sizes.keys() - listing.sizes.keys()
         since = {folder: self._since(folder, now) for folder in folders}
         for folder in sorted(folders, key=lambda folder: (since[folder], folder), reverse=True):
@@ -74,14 +77,20 @@ class AsideUpkeep:
             upkeep.delete(upkeep.strays(found, found_sizes))
             kept_bytes += sum(extra.get(name, 0) for name in found_sizes)
             counted |= found_sizes.keys() - found.sizes.keys()
+            numbers = {*found.problems, *repositories[folder].incomplete(found, found_sizes)}
+            damaged |= {f"{folder}/{point_name(number)}" for number in numbers}
+        self.damaged = damaged
         return kept_bytes
 
     def names(self) -> set[str]:
         return aside.manifest_names(self._storage)
 
     def copy(self, volume: ReadableStorage) -> bool:
-        """Copy the points that another host has set aside. Tell whether all are here that have not expired."""
-        lacking = aside.manifest_names(volume) - self.names()
+        """Copy the points that another host has set aside, also those that are damaged here.
+
+        Tell whether all are here that have not expired.
+        """
+        lacking = aside.manifest_names(volume) - (self.names() - self.damaged)
         folders = sorted({name.rpartition(f"/{objects.POINTS}/")[0] for name in lacking})
         return not [folder for folder in folders if not self._copy_folder(volume, folder)]
 
@@ -94,13 +103,16 @@ class AsideUpkeep:
         marks = (aside.since(each, folder) for each in (self._storage, volume))
         since = next((mark for mark in marks if mark is not None), now)
         expired = copying.leaving_aside(theirs, now - since, sum(theirs.sizes.values()), ()).going
-        present = self._storage.below(folder).list(objects.POINTS)
+        present = {
+            name for name in self._storage.below(folder).list(objects.POINTS) if f"{folder}/{name}" not in self.damaged
+        }
         numbers = {number for number in theirs.needs.keys() - expired if point_name(number) not in present}
         if not numbers:
             return True
         used_bytes = sum(sizes.values()) + self.fit(sum(sizes.values()))
         paths = self._pack_paths()
-        coming = {name for number in numbers for name in theirs.needs[number]} - paths.keys()
+        coming = {name for number in numbers for name in theirs.needs[number]}
+        coming = {name for name in coming if (name, theirs.sizes[name]) not in paths}
         usable_bytes = self._bound.usable_bytes(self._upkeep.look()[1])
         # With less room, the next point would only remove them again.
         if used_bytes + 2 * sum(theirs.sizes[name] for name in coming) > usable_bytes:
@@ -115,22 +127,25 @@ class AsideUpkeep:
                 numbers.remove(manifest.summary.number)
         return not numbers
 
-    def _pack_paths(self) -> dict[str, str]:
-        """Return, for the name of each pack that this volume has in any repository, one of its paths."""
+    def _pack_paths(self) -> dict[tuple[str, int], str]:
+        """Return, for the name and size of each pack that this volume has in any repository, one of its paths."""
         prefixes = ("", *(f"{folder}/" for folder in aside.folders(self._storage)))
         return {
-            path.removeprefix(prefix): path
+            (path.removeprefix(prefix), size): path
             for prefix in prefixes
-            for path in self._storage.list(prefix + objects.PACKS)
+            for path, size in self._storage.list(prefix + objects.PACKS).items()
         }
 
-    def _copy_or_link(self, source: Repository, stored: Stored, path: str, paths: dict[str, str]) -> None:
+    def _copy_or_link(self, source: Repository, stored: Stored, path: str, paths: dict[tuple[str, int], str]) -> None:
         """Give this volume an object under `path`, and note that in `paths`. Raises Damaged."""
-        if stored.name not in paths:
+        known = paths.get((stored.name, stored.size))
+        if known is None:
             self._storage.put(path, source.reader.fetch(stored))
-        elif paths[stored.name] != path:
-            self._storage.duplicate(paths[stored.name], path)
-        paths[stored.name] = path
+        elif known != path:
+            if self.damaged and self._storage.list(path.rpartition("/")[0]).get(path, stored.size) != stored.size:
+                self._storage.delete(path)
+            self._storage.duplicate(known, path)
+        paths[stored.name, stored.size] = path
 
     def _since(self, folder: str, now: float) -> float:
         """Return the running clock at which a folder was set aside. If its mark is damaged, that begins again."""
