@@ -1,8 +1,10 @@
 """Single stories of hosts that copy each other's local points."""
 
+import zlib
+
 import pytest
 
-from rmqcluster.backups.storing.points import checking
+from rmqcluster.backups.storing.points import checking, objects
 from rmqcluster.backups.storing.points.objects import PACKS, point_name
 from rmqcluster.cluster.core.risks import RiskKind
 from tests.backups.sim import judge
@@ -198,13 +200,32 @@ def test_a_point_that_was_set_aside_is_copied_again_to_a_host_that_has_lost_its_
     assert has_whole(before_purge, place)
 
 
-def test_a_standby_copies_a_point_that_has_the_number_of_one_that_was_deleted(world):
+def test_a_standby_copies_a_point_that_has_the_number_and_size_of_one_that_was_deleted(world, monkeypatch):
+    monkeypatch.setattr(objects, "compressed", lambda data: zlib.compress(data, 0))
     begin(world, 5)
     world.run(3 * MINUTE)
-    world.places["a"].harm(point_name(4), "delete", world.ledger.next())
+    place, name = world.places["a"], point_name(4)
+    size = len(place.share[name])
+    place.harm(name, "delete", world.ledger.next())
     world.run(MINUTE)
 
-    assert (world.ledger.points[-1].number, is_whole(world.ledger.points[-1], world.places["b"])) == (4, True)
+    assert (len(place.share[name]), is_whole(world.ledger.points[-1], world.places["b"])) == (size, True)
+
+
+def test_a_clock_that_was_set_back_does_not_put_a_gap_before_an_older_point_of_another_host(world):
+    begin(world, 5, b=LIMIT_BYTES)
+    world.network.blocked.update("ab")
+    world.run(MINUTE)
+    world.skews["b"] = -40_000
+    world.stop("a")
+    world.run(2 * MINUTE)
+    world.shop.consume("orders", 5)
+    world.shop.publish("orders", 400)
+    world.run(3 * MINUTE)
+    world.shop.purge("orders")
+    world.run(MINUTE)
+
+    assert "could not save it" in world.restore(queues=("orders",)).said
 
 
 def test_hosts_that_take_turns_do_not_put_off_the_warning_of_uncopied_points(world):

@@ -1,7 +1,8 @@
 """Lists the restore points of all of a cluster's storages. A point that several hosts have is listed once."""
 
 import heapq
-from collections.abc import Collection, Mapping, Sequence
+import math
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
@@ -135,8 +136,16 @@ def read(storages: Sequence[ReadableStorage], key: BackupKey) -> PointList:
     for repository in listings:  # Only now, so that each one's damage is its own.
         repository.reader.spares = [other.reader for other in listings if other is not repository]
     # Within a repository the numbers give the order, which holds even if the clock was set back.
-    merged = heapq.merge(*series, key=lambda point: point.at)
-    return PointList(list(merged), list(map(str, errors)), listings)
+    merged = heapq.merge(*map(_timed, series), key=lambda timed: timed[0])
+    return PointList([point for _, point in merged], list(map(str, errors)), listings)
+
+
+def _timed(points: Sequence[ListedPoint]) -> Iterator[tuple[float, ListedPoint]]:
+    """Yield each point with its Unix time. Once the clock has been set back, the running clock continues that."""
+    began_at = -math.inf
+    for point in points:
+        began_at = max(began_at, point.at.timestamp() - point.summary.running_seconds)
+        yield began_at + point.summary.running_seconds, point
 
 
 def _each_once(series: Sequence[Sequence[ListedPoint]]) -> list[list[ListedPoint]]:
