@@ -199,6 +199,7 @@ class HostJudge:
 
     def check_restore(self, outcome: Outcome) -> None:
         point = judge.source_of(self._world, outcome)
-        if point and outcome.code and ("is damaged" in outcome.said or "is missing" in outcome.said):
+        error = outcome.said.rpartition("\n")[2]  # An earlier line may warn of another point.
+        if point and outcome.code and ("is damaged" in error or "is missing" in error):
             is_sound = any(has_whole(point, place) for place in point.places if not place.is_away)
             require(not is_sound, "RP12", f"a sound copy of point {point.number} is not used: {outcome.said}")
