@@ -6,7 +6,6 @@ committed, so is the one that it followed in any replica's log.
 """
 
 from bisect import bisect_right
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
@@ -82,22 +81,29 @@ class CommittedLog:
 
 def _committed_ends(runs: Sequence[Run], known: Collection[tuple[int, int]]) -> dict[int, int]:
     """Return each term's last index that is committed. `known` has the term and index of some committed entries."""
-    predecessors: defaultdict[int, set[tuple[int, int]]] = defaultdict(set)
-    earlier: defaultdict[str, list[Run]] = defaultdict(list)
-    for run in runs:
-        if run.begins_term:
-            index = run.first - 1
-            before = next((each for each in reversed(earlier[run.replica]) if each.first <= index <= each.last), None)
-            if before is not None:
-                predecessors[run.term].add((before.term, index))
-        earlier[run.replica].append(run)
     ends = dict(sorted(known))
-    for term in sorted(predecessors, reverse=True):
-        # A replica that has lost a file may show an entry that was overwritten there, and then they differ.
-        if term in ends and len(predecessors[term]) == 1:
-            ((earlier_term, index),) = predecessors[term]
-            ends[earlier_term] = max(index, ends.get(earlier_term, 0))
+    for term, first in sorted({run.term: run.first for run in runs if run.begins_term}.items(), reverse=True):
+        if term in ends and (earlier_term := _term_before(runs, term, first)) is not None:
+            ends[earlier_term] = max(first - 1, ends.get(earlier_term, 0))
     return ends
+
+
+def _term_before(runs: Sequence[Run], term: int, first: int) -> int | None:
+    """Return the term of the committed entry before a leader's first one, or None if that is not certain.
+
+    A majority has written it, so it is the only one there unless leaders have overwritten each other. Then two replicas
+    have to agree, since a snapshot may have replaced the entry of one without leaving a sign in its files.
+    """
+    written: dict[str, int] = {}
+    terms, witnesses = set(), {}
+    for run in runs:
+        if run.first < first <= run.last + 1 and run.term < term:
+            written[run.replica] = run.term
+            terms.add(run.term)
+        if run.begins_term and run.term == term and run.replica in written:
+            witnesses[run.replica] = written[run.replica]
+    candidates = set(witnesses.values()) if len(witnesses) > 1 else terms
+    return candidates.pop() if len(candidates) == 1 else None
 
 
 def _without_overlaps(runs: Sequence[Run]) -> list[Run]:

@@ -1,0 +1,241 @@
+"""The replay log of three real members, against what their clients have done and seen."""
+
+import os
+import random
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pika
+import pytest
+
+from rmqcluster.errors import ExitCode
+from tests.backups.replay.ledger import Program
+from tests.backups.replay.rig import MARK, Phases, await_checkpoints, files_of, peeked, roll_logs, taken
+from tests.support.common import PATIENCE_SECONDS, wait_until
+
+pytestmark = [pytest.mark.broker, pytest.mark.timeout(1500)]
+
+CONSUMED = ("acknowledged", "rejected")
+FIRST_SEED, SEEDS = int(os.environ.get("FROM", "0")), int(os.environ.get("SEEDS", "10"))
+QUORUM = {"x-queue-type": "quorum"}
+
+
+@pytest.fixture
+def shop(adapting_site):
+    await_checkpoints(adapting_site.cluster, 1, 2, 3)
+    return adapting_site
+
+
+def publish(channel, queue, bodies, **properties):
+    channel.queue_declare(queue, durable=True, arguments=QUORUM)
+    channel.tx_select()
+    for body in bodies:
+        channel.basic_publish("", queue, body, pika.BasicProperties(**properties))
+    channel.tx_commit()
+    return bodies
+
+
+def bodies_in(shop, queue):
+    with shop.connection() as connection:
+        return [body for _, body in taken(connection.channel(), queue)]
+
+
+def consumed(shop, queue, bodies):
+    with shop.connection() as connection:
+        publish(connection.channel(), queue, bodies)
+    assert bodies_in(shop, queue) == bodies
+    return bodies
+
+
+def numbered(count, size_bytes=0):
+    return [b"%d " % number + bytes(size_bytes) for number in range(count)]
+
+
+def assert_fates(cluster, number, program, phases):
+    messages, notes = peeked(cluster, number, program.name, "--consumed", *phases.options(0, len(phases.borders) - 2))
+    found = [(each["body"].encode(), (each["reason"], phases.of(each["time"]))) for each in messages]
+    assert (dict(found), len(found)) == (program.fates, len(program.fates)), notes
+    assert "does not show" not in notes
+
+
+@pytest.mark.ci
+def test_what_was_consumed_is_replayed_once_with_its_properties_and_a_mark(shop):
+    cluster, phases = shop.cluster, Phases()
+    with shop.connection() as connection:
+        channel = connection.channel()
+        early = publish(channel, "orders", [b"early"])
+        assert bodies_in(shop, "orders") == early
+        bodies = publish(channel, "orders", numbered(30), message_id="id", priority=3, headers={"kind": "order"})
+        phases.end()
+        assert bodies_in(shop, "orders") == bodies
+        phases.end()
+        consumed(shop, "orders", [b"late"])
+        words = ("replay", "orders", *phases.options(1, 1), "--yes")
+
+        assert "done: 30 messages" in cluster.ask(2, *words)
+
+        replayed = taken(connection.channel(), "orders")
+    assert [body for _, body in replayed] == bodies
+    assert {(each.message_id, each.priority, *sorted(each.headers)) for each, _ in replayed} == {
+        ("id", 3, "kind", MARK)
+    }
+    assert "have been replayed" in cluster.cli(3, *words).stderr
+
+
+@pytest.mark.slow
+def test_seeded_programs_through_rolled_logs_elections_a_kill_and_a_lost_disk(shop):
+    cluster, rng = shop.cluster, random.Random(FIRST_SEED)
+    programs, phases = [Program(seed) for seed in range(FIRST_SEED, FIRST_SEED + SEEDS)], Phases()
+
+    def lose_a_disk():
+        cluster.kill(3)
+        cluster.wipe_disk(3)
+        cluster.start(3)
+
+    def play(program):
+        with shop.connection() as connection:
+            program.play(connection, len(phases.borders) - 1)
+
+    def move_leaders():
+        cluster.ctl(1, "eval", "rabbit_maintenance:transfer_leadership_of_quorum_queues(nodes()).")
+
+    faults = [lambda: roll_logs(cluster), move_leaders, lambda: cluster.kill(2), lambda: cluster.start(2)]
+    faults += [lambda: (cluster.await_members(), roll_logs(cluster)), lose_a_disk, cluster.await_members]
+    with ThreadPoolExecutor(5) as pool:
+        for fault in faults:
+            list(pool.map(play, programs))
+            phases.end()
+            fault()
+
+    for program in programs:
+        assert_fates(cluster, rng.choice((1, 2, 3)), program, phases)
+        first = rng.randrange(len(faults))
+        last = rng.randrange(first, len(faults))
+        wanted = program.left(CONSUMED, range(first, last + 1))
+        done = cluster.cli(1, "replay", program.name, *phases.options(first, last), "--into", "again", "--yes")
+        assert (done.returncode == 0) == bool(wanted), done.stderr
+        assert not wanted or bodies_in(shop, "again") == wanted
+        if purges := [loss for loss in program.losses if program.fates[loss[0]][0] == "purged"]:
+            said = cluster.ask(2, "restore", "--queue", program.name, "--into", "undone", "--yes")
+            undone = bodies_in(shop, "undone")
+            assert undone in program.losses, said
+            assert len(undone) >= max(map(len, purges)), said
+
+
+@pytest.mark.slow
+def test_a_killed_replay_goes_on_although_its_files_have_expired_and_its_messages_were_consumed(shop):
+    cluster, bodies = shop.cluster, consumed(shop, "many", numbered(30_000, 500))
+    words = ("replay", "many", "--since", "1h", "--yes")
+    argv = [sys.executable, "-m", "rmqcluster", *words]
+    with shop.connection() as connection, subprocess.Popen(argv, env=cluster.environment(1)) as command:
+        channel = connection.channel()
+        wait_until(
+            lambda: channel.queue_declare("many", passive=True).method.message_count, PATIENCE_SECONDS, "a batch"
+        )
+        command.kill()
+    time.sleep(2)
+    first = bodies_in(shop, "many")
+    with shop.connection() as connection:
+        publish(connection.channel(), "many", [b"new"])
+    roll_logs(cluster)
+    for number in cluster.numbers:
+        for path in files_of(cluster, number, "0*"):
+            path.unlink()
+
+    assert "half restored" in cluster.cli(2, "replay", "many", "--since", "2h", "--yes").stderr
+    assert "continue" in cluster.ask(2, *words)
+    assert 0 < len(first) < len(bodies)
+    assert bodies_in(shop, "many") == [b"new", *bodies[len(first) :]]
+    assert [files_of(cluster, number, "held-*") for number in cluster.numbers] == [[]] * 3
+
+
+@pytest.mark.slow
+def test_damage_on_one_member_is_made_up_for_and_damage_on_all_is_named(shop):
+    cluster, phases = shop.cluster, Phases()
+    bodies = consumed(shop, "damaged", [b"body number %d." % number for number in range(300)])
+    phases.end()
+    roll_logs(cluster)
+
+    def spoil(number, body):
+        (path,) = (path for path in files_of(cluster, number, "*.wal") if body in path.read_bytes())
+        wait_until(lambda: path.stat().st_nlink == 1, PATIENCE_SECONDS, "RabbitMQ has deleted its name")
+        with path.open("r+b") as file:
+            file.seek(file.read().index(body))
+            file.write(b"B")
+
+    for number in cluster.numbers:
+        spoil(number, bodies[50 * number])
+    messages, notes = peeked(cluster, 1, "damaged", "--consumed", *phases.options(0, 0))
+    assert ([each["body"].encode() for each in messages], "does not show" in notes) == (bodies, False)
+
+    for number in (2, 3):
+        spoil(number, bodies[50])
+    messages, notes = peeked(cluster, 1, "damaged", "--consumed", *phases.options(0, 0))
+    assert (messages, "the replay log does not show what has left damaged from" in notes) == ([], True)
+
+
+@pytest.mark.slow
+def test_a_message_that_a_channel_has_sent_twice_is_found_once(shop):
+    send = """
+        {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"untyped">>, queue, <<"twice">>)),
+        Message = rabbit_basic:message(rabbit_misc:r(<<"untyped">>, exchange, <<>>), <<"twice">>, #{}, <<"once">>),
+        {ok, _, Leader} = ra:members(amqqueue:get_pid(Queue)),
+        [ra:pipeline_command(Leader, rabbit_fifo:make_enqueue(self(), Number, mc:prepare(store, Message)), Number)
+            || Number <- [1, 1, 3]],
+        timer:sleep(500).
+    """
+    with shop.connection() as connection:
+        publish(connection.channel(), "twice", [])
+    shop.cluster.ctl(1, "eval", send.replace("#{}", "[]"))
+
+    assert bodies_in(shop, "twice") == [b"once"]
+    assert [each["body"] for each in peeked(shop.cluster, 1, "twice", "--consumed")[0]] == ["once"]
+
+
+@pytest.mark.slow
+def test_one_command_tells_what_became_of_a_message_also_after_its_queue_is_deleted(shop):
+    cluster = shop.cluster
+    with shop.connection() as connection:
+        channel = connection.channel()
+        for number in range(4):
+            publish(channel, "sought", [b"%d" % number], message_id=f"id-{number}", headers={"order": 4710 + number})
+        connection.channel().basic_get("sought", auto_ack=True)
+
+        def fates(*words):
+            return [(each["body"], each["reason"]) for each in peeked(cluster, 2, "sought", *words)[0]]
+
+        assert fates("--message-id", "id-0") == [("0", "acknowledged")]
+        assert fates("--header", "order=4711", "--routing-key", "sought") == [("1", "waiting")]
+        assert fates("--routing-key", "other") == []
+        channel.queue_delete("sought")
+        assert fates("--header", "order=4713") == [("3", "deleted")]
+
+    refused = cluster.cli(1, "replay", "sought", "--since", "1h", "--reason", "deleted", "--yes")
+    assert (refused.returncode, "--into sought" in refused.stderr) == (ExitCode.DEGRADED, True)
+    cluster.ask(1, "replay", "sought", "--since", "1h", "--reason", "deleted", "--into", "sought", "--yes")
+    assert bodies_in(shop, "sought") == [b"1", b"2", b"3"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "advice"), [("stream", "x-stream-offset"), ("classic", "convert --plan")])
+def test_another_type_of_queue_gets_advice(shop, kind, advice):
+    shop.channel().queue_declare(kind, durable=True, arguments={"x-queue-type": kind})
+
+    assert advice in shop.cluster.cli(1, "replay", kind, "--since", "1h").stderr
+
+
+@pytest.mark.slow
+def test_erasing_leaves_no_consumed_message_in_the_replay_log_which_then_goes_on(shop):
+    cluster = shop.cluster
+    consumed(shop, "private", [b"a secret to forget"])
+
+    assert "erased" in cluster.ask(1, "replay", "--erase", "--yes")
+
+    files = [path for number in cluster.numbers for path in files_of(cluster, number)]
+    assert not any(b"a secret to forget" in path.read_bytes() for path in files)
+    await_checkpoints(cluster, 1, 2, 3)
+    consumed(shop, "private", [b"later"])
+    messages, notes = peeked(cluster, 2, "private", "--consumed")
+    assert ([each["body"] for each in messages], "does not show" in notes) == (["later"], True)
