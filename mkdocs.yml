@@ -51,6 +51,7 @@ nav:
       - warnings.md
       - maintenance.md
       - backup.md
+      - replay.md
       - messages.md
   - Recover:
       - troubleshooting.md

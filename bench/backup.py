@@ -23,7 +23,7 @@ from bench.sides import Side
 from bench.table import Row
 from rmqcluster.broker.erlang import as_json, json_answer
 from rmqcluster.deploy.demo import layout, setups
-from tests.support.clusters.netcluster import machine
+from tests.support.clusters.netcluster import NetCluster, machine
 
 RESTORE_RATIO_MIN = 0.7
 MIB_MAX = 200
@@ -57,14 +57,14 @@ def measure(percent: int, say: Say) -> list[Row]:
             cluster.fill(backlog)
         file = f"{directory}/backup.zip"
         with _publisher(cluster, "many") as pauses:
-            backup = _command(cluster, "backup", file, "--messages", "--only", "definitions")
+            backup = run_command(cluster, "backup", file, "--messages", "--only", "definitions")
         backup.pause_seconds = max(pauses)
         say(f"backup: {backup}")
         export_seconds = sum(_export(cluster, backlog, Path(directory)) for backlog in saved)
         say(f"export: {export_seconds:.0f} s")
         _declare_anew(cluster, [backlog.name for backlog in queues])
         with _publisher(cluster, SMALL_QUEUE) as pauses:
-            restore = _command(cluster, "restore", file, *(f"--queue={backlog.name}" for backlog in queues))
+            restore = run_command(cluster, "restore", file, *(f"--queue={backlog.name}" for backlog in queues))
         restore.pause_seconds = max(pauses)
         alarms = cluster.alarms() + cluster.kills()
         say(f"restore: {restore}; alarms and kills: {alarms}")
@@ -90,7 +90,8 @@ def _rows(backup: Run, export_seconds: float, restore: Run, shovel_seconds: floa
     ]  # fmt: skip
 
 
-def _command(cluster: LimitedCluster, *words: str) -> Run:
+def run_command(cluster: NetCluster, *words: str) -> Run:
+    """Run a command beside the first member, and measure it."""
     began_at = time.monotonic()
     with cluster.network.inside(machine(1)):
         argv = [sys.executable, "-c", COMMAND, *words]
@@ -102,7 +103,7 @@ def _export(cluster: LimitedCluster, backlog: Backlog, directory: Path) -> float
     """Export a queue with `--remove`, because a copy of a deep one does not fit into the brokers' memory."""
     file = directory / "export"
     remove = ["--remove", "--force"] if backlog.kind == "quorum" else []
-    seconds = _command(cluster, "messages", "export", backlog.name, str(file), *remove).seconds
+    seconds = run_command(cluster, "messages", "export", backlog.name, str(file), *remove).seconds
     file.unlink()
     return seconds
 

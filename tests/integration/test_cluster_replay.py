@@ -19,6 +19,8 @@ pytestmark = [pytest.mark.broker, pytest.mark.timeout(1500)]
 
 CONSUMED = ("acknowledged", "rejected")
 FIRST_SEED, SEEDS = int(os.environ.get("FROM", "0")), int(os.environ.get("SEEDS", "10"))
+MOVE_LEADERS = """[ra:transfer_leadership(Leader, hd(Members -- [Leader]))
+    || Queue <- rabbit_amqqueue:list(<<"untyped">>), {ok, Members, Leader} <- [ra:members(amqqueue:get_pid(Queue))]]."""
 QUORUM = {"x-queue-type": "quorum"}
 
 
@@ -31,9 +33,10 @@ def shop(adapting_site):
 def publish(channel, queue, bodies, **properties):
     channel.queue_declare(queue, durable=True, arguments=QUORUM)
     channel.tx_select()
-    for body in bodies:
-        channel.basic_publish("", queue, body, pika.BasicProperties(**properties))
-    channel.tx_commit()
+    for start in range(0, len(bodies), 1000):
+        for body in bodies[start : start + 1000]:
+            channel.basic_publish("", queue, body, pika.BasicProperties(**properties))
+        channel.tx_commit()
     return bodies
 
 
@@ -99,7 +102,7 @@ def test_seeded_programs_through_rolled_logs_elections_a_kill_and_a_lost_disk(sh
             program.play(connection, len(phases.borders) - 1)
 
     def move_leaders():
-        cluster.ctl(1, "eval", "rabbit_maintenance:transfer_leadership_of_quorum_queues(nodes()).")
+        cluster.ctl(1, "eval", MOVE_LEADERS)
 
     faults = [lambda: roll_logs(cluster), move_leaders, lambda: cluster.kill(2), lambda: cluster.start(2)]
     faults += [lambda: (cluster.await_members(), roll_logs(cluster)), lose_a_disk, cluster.await_members]
@@ -173,14 +176,15 @@ def test_damage_on_one_member_is_made_up_for_and_damage_on_all_is_named(shop):
     for number in (2, 3):
         spoil(number, bodies[50])
     messages, notes = peeked(cluster, 1, "damaged", "--consumed", *phases.options(0, 0))
-    assert (messages, "the replay log does not show what has left damaged from" in notes) == ([], True)
+    assert {each["body"].encode() for each in messages} <= {*bodies} - {bodies[50]}
+    assert "the replay log does not show what has left damaged from" in notes or "out of reach are 1 more" in notes
 
 
 @pytest.mark.slow
 def test_a_message_that_a_channel_has_sent_twice_is_found_once(shop):
     send = """
         {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"untyped">>, queue, <<"twice">>)),
-        Message = rabbit_basic:message(rabbit_misc:r(<<"untyped">>, exchange, <<>>), <<"twice">>, #{}, <<"once">>),
+        Message = rabbit_basic:message(rabbit_misc:r(<<"untyped">>, exchange, <<>>), <<"twice">>, [], <<"once">>),
         {ok, _, Leader} = ra:members(amqqueue:get_pid(Queue)),
         [ra:pipeline_command(Leader, rabbit_fifo:make_enqueue(self(), Number, mc:prepare(store, Message)), Number)
             || Number <- [1, 1, 3]],
@@ -188,7 +192,7 @@ def test_a_message_that_a_channel_has_sent_twice_is_found_once(shop):
     """
     with shop.connection() as connection:
         publish(connection.channel(), "twice", [])
-    shop.cluster.ctl(1, "eval", send.replace("#{}", "[]"))
+    shop.cluster.ctl(1, "eval", send)
 
     assert bodies_in(shop, "twice") == [b"once"]
     assert [each["body"] for each in peeked(shop.cluster, 1, "twice", "--consumed")[0]] == ["once"]

@@ -48,7 +48,7 @@ class CountedSite:
         self.lost_at = None
         self._ca = ca.read_text() if ca else None
         self._has_ended = threading.Event()
-        with self._channel() as channel:
+        with self.channel() as channel:
             for name in (*STAGES, LETTERS):
                 channel.queue_declare(name, durable=True)
             channel.queue_declare(EVENTS, durable=True, arguments={"x-queue-type": "stream"})
@@ -67,7 +67,7 @@ class CountedSite:
             yield
 
     @contextmanager
-    def _channel(self):
+    def channel(self):
         servers = [pika.URLParameters(url) for url in self.urls]
         for server in servers:
             server.heartbeat, server.socket_timeout = 10, 5
@@ -99,7 +99,7 @@ class CountedSite:
     def _reconnecting(self, program):
         while not self._has_ended.wait(0.5):
             failures = (pika.exceptions.AMQPError, pika.adapters.utils.connection_workflow.AMQPConnectorException)
-            with suppress(OSError, *failures), self._channel() as channel:
+            with suppress(OSError, *failures), self.channel() as channel:
                 channel.confirm_delivery()
                 program(channel)
 
@@ -133,11 +133,11 @@ class CountedSite:
         )
 
     def purge_letters(self):
-        with self._channel() as channel:
+        with self.channel() as channel:
             assert channel.queue_purge(LETTERS).method.message_count == LETTER_COUNT
 
     def assert_letters(self):
-        with self._channel() as channel:
+        with self.channel() as channel:
             self._await_count(channel, LETTERS, LETTER_COUNT)
 
     def await_promise(self, since=None):
@@ -174,7 +174,7 @@ class CountedSite:
     def _take_all(self, queue, arguments=None):
         """Return the numbers in a queue, up to a last message that is sent for that purpose."""
         numbers = []
-        with self._channel() as channel:
+        with self.channel() as channel:
             channel.basic_publish("", queue, b"the end")
             channel.basic_qos(prefetch_count=500)
             for method, received, body in channel.consume(

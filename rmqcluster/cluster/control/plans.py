@@ -36,7 +36,10 @@ def failover(view: StoreView, to: str | None) -> Plan:
 
 def rebalance(view: StoreView) -> Plan:
     """Plan to spread the leaders of quorum queues evenly over the members."""
-    follows = "Leaders of quorum queues move; publishers to a queue whose leader moves pause for a moment."
+    follows = (
+        "Leaders of quorum queues move; publishers to a queue whose leader moves pause for a moment. So do the clients "
+        "of the queues that dead-letter into it at most once, for up to 8 s."
+    )
     return Plan(OperationRequest(OperationKind.REBALANCE), guards.rebalance(view), (follows,))
 
 

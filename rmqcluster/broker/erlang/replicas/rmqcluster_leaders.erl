@@ -10,10 +10,10 @@ poll_ms() -> 5.
 %% rebalance.
 %% A transfer returns before its election is over. Elections that begin together wait for each other's writes, and
 %% publishers wait for all of them. So each is awaited before the next begins, for half a second at most. After PacedMs,
-%% the rest begin together, except those for which other queues have to be suspended (rmqcluster_quiet.erl).
+%% the rest begin together, except those for which other queues have to be suspended (rmqcluster_held_feeders.erl).
 move(Moves, PacedMs) ->
     Running = lists:map(fun erlang:atom_to_binary/1, rmqcluster_metadata:running()),
-    Routes = maps:from_list([{VHost, rmqcluster_quiet:routes(VHost)} || VHost <- lists:usort(lists:map(fun erlang:hd/1, Moves))]),
+    Routes = maps:from_list([{VHost, rmqcluster_held_feeders:routes(VHost)} || VHost <- lists:usort(lists:map(fun erlang:hd/1, Moves))]),
     PacedUntil = now_ms() + PacedMs,
     Lock = {rebalance_queues, self()},  % RabbitMQ's own rebalance takes the same lock.
     case global:set_lock(Lock, [node() | nodes()], 0) of
@@ -30,12 +30,12 @@ move([VHost, Name, From, To], Routes, PacedUntil) ->
         {ok, Queue} ->
             [Leader, Heir] = [{rmqcluster_ra:name(Queue), binary_to_existing_atom(Node)} || Node <- [From, To]],
             HasTime = now_ms() < PacedUntil,
-            case rmqcluster_quiet:feeders(Queue, Routes) of
+            case rmqcluster_held_feeders:feeders(Queue, Routes) of
                 [] -> transfer(Leader, Heir, [Heir], min(now_ms() + election_ms(), PacedUntil));
                 Feeders ->
                     %% Dead letters go to the old leader for a while, which passes them on once it knows the new one.
                     Transfer = fun() -> transfer(Leader, Heir, [Heir, Leader], now_ms() + held_election_ms()) end,
-                    HasTime andalso rmqcluster_quiet:while_held(Feeders, Leader, Transfer)
+                    HasTime andalso rmqcluster_held_feeders:while_held(Feeders, Leader, Transfer)
             end;
         _ -> true
     end.

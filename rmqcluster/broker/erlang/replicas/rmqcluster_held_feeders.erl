@@ -1,6 +1,6 @@
 %% Keeps dead letters away from a quorum queue while its leader moves. Ra drops those that reach it during an election,
 %% and a feeder (shared/rmqcluster_feeders.erl) that dead-letters at most once never sends them again.
--module(rmqcluster_quiet).
+-module(rmqcluster_held_feeders).
 -export([routes/1, feeders/2, while_held/3, hold/3]).
 
 answer_ms() -> 1000.
@@ -29,8 +29,8 @@ processes(Queue) ->
 while_held(Feeders, Leader, Fun) ->
     ByNode = [{Node, proplists:get_all_values(Node, Feeders)} || Node <- proplists:get_keys(Feeders)],
     {_, Monitor} = spawn_monitor(fun() ->
-        [] = rmqcluster_code:copy(rmqcluster_quiet, proplists:get_keys(ByNode)),
-        Keepers = [spawn_link(Node, rmqcluster_quiet, hold, [Processes, Leader, self()]) || {Node, Processes} <- ByNode],
+        [] = rmqcluster_code:copy(rmqcluster_held_feeders, proplists:get_keys(ByNode)),
+        Keepers = [spawn_link(Node, rmqcluster_held_feeders, hold, [Processes, Leader, self()]) || {Node, Processes} <- ByNode],
         [receive {held, Keeper} -> ok after 2 * answer_ms() -> exit(silent) end || Keeper <- Keepers],
         exit({done, (catch rmqcluster_ra:await_applied(Leader, answer_ms())) =:= ok andalso Fun()})
     end),
