@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import subprocess
 import sys
 import time
@@ -10,17 +11,23 @@ from concurrent.futures import ThreadPoolExecutor
 import pika
 import pytest
 
+from rmqcluster.cluster.core.versions import REPLAY_LOG
+from rmqcluster.deploy.demo import node
 from rmqcluster.errors import ExitCode
 from tests.backups.replay.ledger import Program
 from tests.backups.replay.rig import MARK, Phases, await_checkpoints, files_of, peeked, roll_logs, taken
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.storage_servers import small_disk
 
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1500)]
 
+MIB = 2**20
 CONSUMED = ("acknowledged", "rejected")
 FIRST_SEED, SEEDS = int(os.environ.get("FROM", "0")), int(os.environ.get("SEEDS", "10"))
 MOVE_LEADERS = """[ra:transfer_leadership(Leader, hd(Members -- [Leader]))
     || Queue <- rabbit_amqqueue:list(<<"untyped">>), {ok, Members, Leader} <- [ra:members(amqqueue:get_pid(Queue))]]."""
+HAVE_LEADERS = """lists:all(fun(Queue) -> element(1, ra:members(amqqueue:get_pid(Queue), 1000)) =:= ok end,
+    rabbit_amqqueue:list(<<"untyped">>))."""
 QUORUM = {"x-queue-type": "quorum"}
 
 
@@ -92,8 +99,12 @@ def test_seeded_programs_through_rolled_logs_elections_a_kill_and_a_lost_disk(sh
     cluster, rng = shop.cluster, random.Random(FIRST_SEED)
     programs, phases = [Program(seed) for seed in range(FIRST_SEED, FIRST_SEED + SEEDS)], Phases()
 
+    def kill(number):
+        cluster.kill(number)
+        wait_until(lambda: "true" in cluster.ctl(1, "eval", HAVE_LEADERS), PATIENCE_SECONDS, "all queues have leaders")
+
     def lose_a_disk():
-        cluster.kill(3)
+        kill(3)
         cluster.wipe_disk(3)
         cluster.start(3)
 
@@ -104,7 +115,7 @@ def test_seeded_programs_through_rolled_logs_elections_a_kill_and_a_lost_disk(sh
     def move_leaders():
         cluster.ctl(1, "eval", MOVE_LEADERS)
 
-    faults = [lambda: roll_logs(cluster), move_leaders, lambda: cluster.kill(2), lambda: cluster.start(2)]
+    faults = [lambda: roll_logs(cluster), move_leaders, lambda: kill(2), lambda: cluster.start(2)]
     faults += [lambda: (cluster.await_members(), roll_logs(cluster)), lose_a_disk, cluster.await_members]
     with ThreadPoolExecutor(5) as pool:
         for fault in faults:
@@ -243,3 +254,38 @@ def test_erasing_leaves_no_consumed_message_in_the_replay_log_which_then_goes_on
     consumed(shop, "private", [b"later"])
     messages, notes = peeked(cluster, 2, "private", "--consumed")
     assert ([each["body"] for each in messages], "does not show" in notes) == (["later"], True)
+
+
+@pytest.mark.slow
+def test_a_flood_of_ten_times_its_room_raises_no_alarm_and_a_disk_that_fills_loses_it_first(make_cluster):
+    if os.geteuid() != 0:
+        pytest.skip("mounting a small volume needs root")
+    cluster, room_bytes = make_cluster(1), 100 * MIB
+    node.prepare(cluster.demo, cluster.demo.node(1), cluster.owner)
+    settings = f"disk_free_limit.absolute = {2 * room_bytes}\nraft.wal_max_size_bytes = {32 * MIB}\n"
+    with (cluster.demo.directory / "rabbitmq.conf").open("a") as file:
+        file.write(settings)
+    with small_disk(cluster.demo.directory / "volume", 10 * room_bytes):
+        cluster.mnesia(1).rmdir()
+        cluster.mnesia(1).symlink_to(cluster.demo.directory / "volume")
+        cluster.form()
+
+        def kept_bytes():
+            return sum(path.stat().st_size for path in files_of(cluster, 1, "*.wal") if path.stat().st_nlink == 1)
+
+        with cluster.channel(1) as channel:
+            if not REPLAY_LOG.works_on(cluster.row(1)["version"]):
+                pytest.skip("this needs RabbitMQ 4.3")
+            channel.queue_declare("flood", durable=True, arguments=QUORUM)
+            for _ in range(10 * room_bytes // MIB):
+                channel.basic_publish("", "flood", bytes(MIB))
+                channel.basic_get("flood", auto_ack=True)
+        wait_until(lambda: room_bytes / 2 < kept_bytes() <= room_bytes, PATIENCE_SECONDS, "it fills its room")
+
+        with (cluster.mnesia(1) / "other").open("wb", buffering=0) as other:
+            while shutil.disk_usage(cluster.mnesia(1)).free > 2.5 * room_bytes:
+                other.write(bytes(10 * MIB))
+                time.sleep(0.2)
+        assert (kept_bytes(), cluster.logged(1, "resource limit alarm set")) == (0, False)
+        wait_until(lambda: "its disk has no room" in cluster.cli(1, "status").stdout, PATIENCE_SECONDS, "it is named")
+        cluster.kill()

@@ -25,7 +25,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
 QUEUE, DISCARDED, GOOD = "payments", 100_000, 1000
 ROLL = "[rabbit_quorum_queue:wal_force_roll_over(Node) || Node <- [node() | nodes()]]."
 MOVE_LEADER = f"""{{ok, Queue}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"app1">>, queue, <<"{QUEUE}">>)),
-    {{ok, Members, Leader}} = ra:members(amqqueue:get_pid(Queue)), ra:transfer_leadership(Leader, hd(Members -- [Leader]))."""
+    {{ok, Members, Leader}} = ra:members(amqqueue:get_pid(Queue)),
+    ra:transfer_leadership(Leader, hd(Members -- [Leader]))."""
 
 
 def body_of(number):
@@ -116,17 +117,8 @@ def test_a_killed_replay_brings_back_just_what_was_discarded_while_members_were_
                 assert len(taken(channel, QUEUE)) == GOOD
 
             words = ["replay", QUEUE, "--since", since, "--until", until, "--yes"]
-            argv = [
-                "env",
-                "--chdir",
-                str(directory),
-                f"PYTHONPATH={PROJECT}",
-                sys.executable,
-                "-m",
-                "rmqcluster",
-                *words,
-            ]
-            print(terminal.host.kill_at("restored ", *argv, seconds=MAKE_SECONDS))
+            argv = ["env", "--chdir", str(directory), f"PYTHONPATH={PROJECT}", sys.executable, "-m", "rmqcluster"]
+            print(terminal.host.kill_at("restored ", *argv, *words, seconds=MAKE_SECONDS))
             assert "continue" in terminal.type(f"rmqcluster {' '.join(words)}")
 
             with site.channel() as channel:

@@ -3,6 +3,7 @@
 import pika
 import pytest
 
+from tests.backups.replay.rig import taken
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
 
@@ -14,7 +15,7 @@ UNDO = ("--demo", "restore", "--queue", "orders", "--yes")
 
 @pytest.fixture(scope="module")
 def demo():
-    with typed_demo(1) as started:
+    with typed_demo(1, settings={"RMQCLUSTER_REPLAY_HOURS": "0"}) as started:
         started.environment |= {"BACKUP": "1", "BACKUP_EVERY_SECONDS": "10", "TZ": "IST-5:30"}
         started.run("--demo", "up", "--yes")
         yield started
@@ -125,3 +126,42 @@ def test_rotation_keeps_the_encrypted_file_from_before_a_purge(demo):
     demo.run(*UNDO, str(directory), *key)
 
     assert consume_all(demo) == NEW + ORDERS
+
+
+def test_with_the_replay_log_just_what_was_purged_comes_back_also_if_that_is_older_than_the_log(demo, monkeypatch):
+    old, later = [b"old %d" % number + bytes(200) for number in range(40_000)], ORDERS[:50]
+    with demo.connection(1) as connection:
+        channel = connection.channel()
+        channel.queue_declare("backlog", durable=True, arguments={"x-queue-type": "quorum"})
+        fill(channel, old)
+    monkeypatch.setitem(demo.environment, "RMQCLUSTER_REPLAY_HOURS", "24")
+    monkeypatch.setitem(demo.environment, "BACKUP_EVERY_SECONDS", "3600")
+    demo.run("--demo", "up", "--yes")
+    await_point(demo, len(old))
+    demo.run("--demo", "replay", "--erase", "--yes")
+    wait_until(lambda: [*demo.directory.glob("node1/mnesia/*/*/replay/*/*.checkpoints")], PATIENCE_SECONDS, "a round")
+    with demo.connection(1) as connection:
+        holder, channel = connection.channel(), connection.channel()
+        fill(connection.channel(), later)
+        assert [channel.basic_get("backlog", auto_ack=True)[2] for _ in range(100)] == old[:100]
+        held, _, _ = holder.basic_get("backlog")
+        channel.queue_purge("backlog")
+        holder.basic_ack(held.delivery_tag)
+        undo = ("--demo", "restore", "--queue", "backlog", "--yes")
+        with demo.killed_when(lambda _: channel.queue_declare("backlog", passive=True).method.message_count, *undo):
+            pass
+
+    output = demo.run(*undo)
+
+    assert ("Just those messages come back, from the point of" in output, "continue" in output) == (True, True)
+    assert "restored before" in demo.run(*undo, code=1)
+    with demo.connection(1) as connection:
+        assert [body for _, body in taken(connection.channel(), "backlog")] == old[101:] + later
+
+
+def fill(channel, bodies):
+    channel.tx_select()
+    for start in range(0, len(bodies), 1000):
+        for body in bodies[start : start + 1000]:
+            channel.basic_publish("", "backlog", body)
+        channel.tx_commit()
