@@ -265,9 +265,10 @@ def test_a_flood_of_ten_times_its_room_raises_no_alarm_and_a_disk_that_fills_los
     settings = f"disk_free_limit.absolute = {2 * room_bytes}\nraft.wal_max_size_bytes = {32 * MIB}\n"
     with (cluster.demo.directory / "rabbitmq.conf").open("a") as file:
         file.write(settings)
-    with small_disk(cluster.demo.directory / "volume", 10 * room_bytes):
-        cluster.mnesia(1).rmdir()
-        cluster.mnesia(1).symlink_to(cluster.demo.directory / "volume")
+    cluster.mnesia(1).rmdir()
+    with small_disk(cluster.mnesia(1), 10 * room_bytes):
+        os.chown(cluster.mnesia(1), cluster.owner.uid, cluster.owner.gid)
+        cluster.mnesia(1).chmod(0o755)
         cluster.form()
 
         def kept_bytes():

@@ -42,7 +42,7 @@ def find(brokers: Brokers, query: ReplayQuery, progress: Callable[[], None]) -> 
     stretches, gaps, ends = [], [], {}
     counts: Counter[str] = Counter()
     wanted_messages = size_bytes = 0
-    for replicas in history.incarnations(each for each in survey.checkpoints if each.vhost == vhost):
+    for replicas in history.incarnations([each for each in survey.checkpoints if each.vhost == vhost]):
         if not _is_wanted(replicas, query):
             continue
         traced = Tracer(brokers, survey, query, vhost, replicas, progress).run()

@@ -35,22 +35,22 @@ class Checkpoint(NamedTuple):
     replicas: Sequence[str]
     applied: int
     term: int | None
-    time_ms: int = 0  # of the last command before it
+    time_ms: int = 0  # of the last command before it, or of the queue's creation; 0 if there was none
     taken_ms: float = 0  # by its member's clock; infinite for a running replica
     state_bytes: int = 0  # 0 if it has no state
     file: str = ""
     offset: int = 0
 
 
-def incarnations(checkpoints: Iterable[Checkpoint]) -> list[set[str]]:
+def incarnations(checkpoints: Collection[Checkpoint]) -> list[set[str]]:
     """Return the ids of the replicas of each queue that has had the name, the earliest queue first."""
     groups: list[set[str]] = []
-    for checkpoint in sorted(checkpoints, key=lambda each: (each.taken_ms, each.time_ms)):
+    for checkpoint in checkpoints:
         ids = {checkpoint.replica, *checkpoint.replicas}
         first, *others = [group for group in groups if not group.isdisjoint(ids)] or [ids]
         first.update(ids, *others)
         groups = [group for group in groups if group not in others] + [first] * (first not in groups)
-    return groups
+    return sorted(groups, key=lambda group: max(each.time_ms for each in checkpoints if each.replica in group))
 
 
 class CommittedLog:

@@ -48,8 +48,8 @@ def export_request(options: dict[str, Any], note: Say) -> ExportRequest:
     )
     is_consumed, reasons = options.pop("consumed"), tuple(dict.fromkeys(options.pop("reasons")))
     if not (is_consumed or reasons or selector != Selector()):
-        seconds = {name: int(moment.timestamp()) for name, moment in (("since", since), ("until", until)) if moment}
-        return MessageRequest("export", **options | seconds)
+        options |= {name: int(moment.timestamp()) for name, moment in (("since", since), ("until", until)) if moment}
+        return MessageRequest("export", **options)
     if options.get("remove"):
         raise click.UsageError("nothing can be removed from the replay log; leave out --remove")
     window = (round(1000 * since.timestamp()) if since else 0, round(1000 * until.timestamp()) if until else FOREVER_MS)

@@ -128,6 +128,13 @@ def test_entries_are_followed_on_one_member_until_its_files_end():
 
 def test_a_queue_whose_replicas_were_all_replaced_is_the_same_and_one_that_was_declared_again_is_another():
     sets = ["abc", "bcd", "cde", "def", "xyz"]
-    checkpoints = [Checkpoint("", "/", ids[0], ids, 1, 1, taken_ms=at) for at, ids in enumerate(sets)]
+    checkpoints = [Checkpoint("", "/", ids[0], ids, 1, 1, time_ms=at) for at, ids in enumerate(sets)]
 
     assert incarnations(checkpoints[::-1]) == [{*"abcdef"}, {*"xyz"}]
+
+
+def test_a_queue_that_has_had_no_command_yet_comes_after_the_one_that_had_its_name_in_the_same_round():
+    times = [("old", 500), ("new", 900), ("new", 0)]
+    checkpoints = [Checkpoint("", "/", name, [name], 1, 1, time_ms, taken_ms=600) for name, time_ms in times]
+
+    assert incarnations(checkpoints) == [{"old"}, {"new"}]
