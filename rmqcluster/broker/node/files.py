@@ -2,8 +2,8 @@
 
 Under the base directory (`RABBITMQ_MNESIA_BASE`), `<node>/` and a few `<node>-…` files belong to the broker.
 `rmqcluster/<node>/` is ours. It has `marker.json`, `epoch`, `generation`, `progress.json`, `last-damage`, `probe`,
-`lock`, `conf.d/`, and `kept-…/` with data that was moved aside. A lost or wiped volume loses both. If only the broker's
-directory was emptied, our marker shows that.
+`lock`, `conf.d/`, `replay/` with the replay log, and `kept-…/` with data that was moved aside. A lost or wiped volume
+loses both. If only the broker's directory was emptied, our marker shows that.
 
 Not every file is data. The broker's directory holds (measured on 3.10.8 and 4.3.6):
 

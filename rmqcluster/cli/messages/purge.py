@@ -9,8 +9,9 @@ from itertools import count
 import click
 
 from rmqcluster.base.amounts import quantity
+from rmqcluster.base.commands import Command
 from rmqcluster.base.retry import changes
-from rmqcluster.broker.admin.purge import extent
+from rmqcluster.broker.admin.purge import PURGED, Entry, extent
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.runner import Printout, Question, RunOptions, confirm, recorded, render, run_options
 from rmqcluster.cli.session import json_option, target_options
@@ -65,6 +66,8 @@ def purge(
         outcome = "done"
     else:
         outcome = "incomplete"
+    if saved["point"] is not None:
+        _say_how_to_undo([entry for entry in answer["queues"] if entry["outcome"] == PURGED])
     code = ExitCode.OK if answer["is_complete"] else ExitCode.DEGRADED
     document = {"outcome": outcome, "queues": answer["queues"], "point": saved["point"], "warnings": saved["warnings"]}
     return render(Printout(answer["text"], document, code), options)
@@ -85,6 +88,12 @@ def _saved(target: ClusterTarget, request: PurgePointRequest | None, said: Colle
         if warning not in said:
             warn(f"warning: {warning['text']}")
     return answer
+
+
+def _say_how_to_undo(purged: list[Entry]) -> None:
+    if purged:
+        command = Command.naming("restore", queue=purged[0]["name"], vhost=purged[0]["vhost"])
+        warn(f"to undo the purge{' of the first queue' if len(purged) > 1 else ''}, type:  {command}")
 
 
 def _waiting() -> Callable[[int], None]:

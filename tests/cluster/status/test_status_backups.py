@@ -7,6 +7,7 @@ import pytest
 
 from rmqcluster.base.config.settings import Secret
 from rmqcluster.cluster.core.points import Gap, GapKind, LastPoint, Obstacle, ObstacleKind, PointCopy, PointsRecord
+from rmqcluster.cluster.core.replay_log import ReplayLogState
 from rmqcluster.cluster.core.risks import BackupFacts, RiskKind
 from rmqcluster.cluster.status.model import Verdict
 from rmqcluster.cluster.status.text import status_text
@@ -35,13 +36,15 @@ def local(*reports, is_local=True, is_offered=True, **changes):
     return said
 
 
-def report(points=None, inspected_seconds=0, notifies=True, hosts=ALL, **manual):
+def report(points=None, inspected_seconds=0, notifies=True, hosts=ALL, replay_logs=(None,) * 3, **manual):
     """Return the status of a healthy cluster, whose announcements have passed through their format in Redis."""
     view = coordinator(whole=frozenset(f"i-{node}" for node in ALL))
     backups = BackupFacts(points=points, overdue_hours=26, **manual)
     changes = {"backups": backups, "notifies": notifies, "inspected_seconds": inspected_seconds}
-    placed = zip(view.announcements.items(), hosts, strict=True)
-    texts = {node: codec.sign("k", replace(said, host=host, **changes), None, COOKIE) for (node, said), host in placed}
+    texts = {
+        node: codec.sign("k", replace(said, host=host, replay_log=replay_log, **changes), None, COOKIE)
+        for (node, said), host, replay_log in zip(view.announcements.items(), hosts, replay_logs, strict=True)
+    }
     announcements = {node: codec.unsigned(text, fields.announcement) for node, text in texts.items()}
     return status(replace(view, announcements=announcements, written=dict.fromkeys(ALL, NOW)))
 
@@ -214,3 +217,13 @@ def test_local_points_that_no_second_host_copies_are_a_warning(copy):
 )
 def test_no_warning_of_a_copy_that_is_not_due(reading):
     assert open_risks(reading) == {}
+
+
+def test_the_replay_log_reaches_as_far_back_as_on_a_majority_and_a_member_without_it_is_named():
+    logs = ReplayLogState(7200, 1), ReplayLogState(None, 0, "its disk has no room"), ReplayLogState(3600, 1)
+    reading = report(record(), replay_logs=logs)
+    node = list(coordinator().announcements)[1]
+
+    assert f"the replay log reaches back 1h00m, but not on {node} (its disk has no room)" in status_text(reading)
+    assert "rmqcluster_replay_log_reach_seconds 3600.0" in metrics_text(reading, None, 0.0).splitlines()
+    assert "replay log" not in status_text(report(record()))

@@ -105,8 +105,9 @@ def test_our_own_purge_loses_nothing_that_came_after_the_last_regular_point(demo
     await_point(demo, len(ORDERS))
     publish(demo, NEW)
 
-    assert "was made first" in demo.run("--demo", "purge", "orders", "--yes")
+    output = demo.run("--demo", "purge", "orders", "--yes")
 
+    assert ("was made first" in output, "restore --queue orders --vhost /" in output) == (True, True)
     assert consume_all(demo) == []
     assert "may have been consumed" not in demo.run(*UNDO)
     assert consume_all(demo) == ORDERS + NEW
