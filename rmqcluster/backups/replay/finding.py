@@ -19,10 +19,10 @@ from rmqcluster.backups.replay.model import (
     INDEX_BYTES,
     ROW_BYTES,
     Found,
+    LoggedMessages,
     ReplayQuery,
     Selector,
     SoughtLoss,
-    Stretch,
     departures,
     index_at,
 )
@@ -138,20 +138,25 @@ def _rows_in(rows: bytes, run: Run) -> bytes:
     return rows[position_of(rows, run.first) : position_of(rows, run.last + 1)]
 
 
-def _located(survey: LogSurvey, replicas: Collection[str], vhost: str, rows: bytes, saved_to: int) -> Stretch:
+def _located(survey: LogSurvey, replicas: Collection[str], vhost: str, rows: bytes, saved_to: int) -> LoggedMessages:
     """Return the messages that can be read, with their runs. Those up to the index `saved_to` need none."""
     saved, rows = rows[: (start := position_of(rows, saved_to + 1))], rows[start:]
     log, files = survey.log(replicas, vhost), 1
     while rows and not (log.runs and log.runs[0].first <= index_at(rows, 0)) and survey.widen(earlier=files):
         log, files = survey.log(replicas, vhost), 2 * files
     found = {run: found_rows for run in log.runs if (found_rows := _rows_in(rows, run))}
-    return Stretch(
+    return LoggedMessages(
         b"".join([saved, *found.values()]), [run._replace(first=max(run.first, saved_to + 1)) for run in found]
     )
 
 
 def read(
-    brokers: Brokers, stretch: Stretch, *, selector: Selector | None = None, mark: str | None = None, is_export: bool
+    brokers: Brokers,
+    stretch: LoggedMessages,
+    *,
+    selector: Selector | None = None,
+    mark: str | None = None,
+    is_export: bool,
 ) -> Iterator[memoryview]:
     """Yield the messages that are in the stretch's runs, some at a time, for `records`. Raises CommandFailed.
 

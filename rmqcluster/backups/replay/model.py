@@ -93,7 +93,7 @@ class ReplayQuery:
         return cls(**{**value, "selector": selector and Selector(**selector), "loss": loss and SoughtLoss(**loss)})
 
 
-class Stretch(NamedTuple):
+class LoggedMessages(NamedTuple):
     """Messages of one queue, from its declaration to its deletion, and the runs that have them."""
 
     rows: bytes  # in the order of their indexes
@@ -112,7 +112,7 @@ class Found:
     """The answer to a query."""
 
     vhost: str
-    stretches: Sequence[Stretch]  # the earliest first
+    stretches: Sequence[LoggedMessages]  # the earliest first
     size_bytes: int = 0  # an estimate
     first_ms: int | None = None
     last_ms: int | None = None
@@ -134,5 +134,5 @@ class Found:
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
         known = {name: value[name] for name in cls.__dataclass_fields__}
-        known["stretches"] = list(map(Stretch.from_json, value["stretches"]))
+        known["stretches"] = list(map(LoggedMessages.from_json, value["stretches"]))
         return cls(**known)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from rmqcluster.access.session import Session
 from rmqcluster.backups.reading.connection import Answer, Brokers
 from rmqcluster.backups.replay import finding
-from rmqcluster.backups.replay.model import ReplayQuery, Stretch
+from rmqcluster.backups.replay.model import LoggedMessages, ReplayQuery
 from rmqcluster.backups.replay.survey import connect_all
 from rmqcluster.broker.node.purge_detector import known_losses
 
@@ -37,7 +37,7 @@ def _find(brokers: Brokers, query: Mapping[str, Any], operator: "Operator") -> A
 
 def _read(brokers: Brokers, argument: Mapping[str, Any], operator: "Operator") -> Answer:
     """Write the messages of the "stretches", with the "mark", in the form that `finding.records` takes."""
-    for stretch in map(Stretch.from_json, argument["stretches"]):
+    for stretch in map(LoggedMessages.from_json, argument["stretches"]):
         for data in finding.read(brokers, stretch, mark=argument["mark"], is_export=False):
             operator.write(bytes(data))
             operator.progress(0)  # This raises once the command has ended.

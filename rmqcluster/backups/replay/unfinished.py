@@ -13,6 +13,7 @@ from typing import Any
 from rmqcluster.backups.model.contents import REPLAYS_PARAMETER, Inventory
 from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.replay.model import ReplayQuery
+from rmqcluster.base.strict_json import parse_json
 
 ENDED_MAX = 200
 
@@ -75,7 +76,7 @@ def abandon(site: BackupSite, running: Inventory) -> None:
 
 def _record(running: Inventory) -> dict[str, Any]:
     """The value is JSON in a text, since RabbitMQ keeps neither null nor an empty object in a parameter."""
-    return {"begun": {}, "ended": [], **json.loads(running.parameter(REPLAYS_PARAMETER).get("record", "{}"))}
+    return {"begun": {}, "ended": [], **parse_json(running.parameter(REPLAYS_PARAMETER).get("record", "{}"))}
 
 
 def _store(site: BackupSite, record: Mapping[str, Any]) -> None:

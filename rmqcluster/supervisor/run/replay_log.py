@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 
 from rmqcluster.base.atomic import delete
@@ -86,7 +87,7 @@ class ReplayLogKeeper:
     def _review(self, files: ReplayFiles, *, is_linking: bool) -> None:
         """Delete what has expired or does not fit. A hold gives way only once nothing else is left."""
         files.remove_other_clusters()
-        now, kept, spare_bytes = time.time(), files.files(), self._spare_bytes()
+        now, kept, spare_bytes = datetime.now(UTC).timestamp(), files.files(), self._spare_bytes()
         share_bytes = shutil.disk_usage(self._volume.state_dir).total * replay_log.VOLUME_SHARE
         room_bytes = min(share_bytes / self._settings.members_per_host, replay_log.own_bytes(kept) + spare_bytes)
         oldest_at = now - 3600 * (self._settings.replay_hours or 0)
@@ -178,6 +179,6 @@ class CheckpointWatch:
                     self._is_lacking = self._writer.save(last.path, is_round=False).is_lacking
                 return
         if kept := files.files():
-            path = files.directory / str(FileName(kept[-1].name.number, round(1000 * time.time())))
+            path = files.directory / str(FileName(kept[-1].name.number, round(1000 * datetime.now(UTC).timestamp())))
             cost_bytes, self._is_lacking = self._writer.save(path, is_round=True)
             self._round = _Round(path, now, cost_bytes, random.uniform(0.6, 1))

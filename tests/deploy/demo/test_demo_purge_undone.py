@@ -136,7 +136,7 @@ def test_with_the_replay_log_just_what_was_purged_comes_back_also_if_that_is_old
         channel.queue_declare("backlog", durable=True, arguments={"x-queue-type": "quorum"})
         fill(channel, old)
     monkeypatch.setitem(demo.environment, "RMQCLUSTER_REPLAY_HOURS", "24")
-    monkeypatch.setitem(demo.environment, "BACKUP_EVERY_SECONDS", "3600")
+    monkeypatch.setitem(demo.environment, "BACKUP_EVERY_SECONDS", "1800")  # A restarted service makes a point at once.
     demo.run("--demo", "up", "--yes")
     await_point(demo, len(old))
     demo.run("--demo", "replay", "--erase", "--yes")

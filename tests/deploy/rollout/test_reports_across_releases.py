@@ -137,10 +137,14 @@ def test_an_unknown_storage_is_taken_as_not_shared():
 
 
 def test_appended_columns_are_ignored():
-    answer = {"queues": [["/", "q", "quorum", NODE, 3, 30, "later"]], "disks": [[NODE, 9, 5, "later"]], "positions": {}}
+    answer = {
+        "queues": [["/", "q", "quorum", NODE, 3, 30, "later"]],
+        "disks": [[NODE, 9, 5, 2, "later"]],
+        "positions": {},
+    }
     site = BackupSite(lambda *_: [["/", "q", 3, 30, 1, "later"]], lambda: "")
 
-    assert BacklogSurvey.of(answer) == BacklogSurvey({("/", "q"): ("quorum", NODE, 3, 30)}, [(NODE, 9, 5)], {})
+    assert BacklogSurvey.of(answer) == BacklogSurvey({("/", "q"): ("quorum", NODE, 3, 30)}, [(NODE, 9, 5, 2)], {})
     assert site.backlogs([("/", "q")]) == {("/", "q"): (3, 30, 1)}
 
 

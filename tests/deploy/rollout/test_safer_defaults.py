@@ -8,7 +8,7 @@ from rmqcluster.deploy.swarm.project.init_choices import NO_PRODUCTION
 
 
 def offered(variables, size=3, is_on_hosts=False):
-    decided = {"RMQCLUSTER_COPY_RESULTS": "true", "BACKUP": "0"}
+    decided = {"RMQCLUSTER_COPY_RESULTS": "true", "BACKUP": "0", "RMQCLUSTER_REPLAY_HOURS": "0"}
     plan = with_offers(RolloutPlan(), decided | variables, size, is_on_hosts=is_on_hosts)
     return [line.strip().partition(":")[0] for line in plan.afterwards[1:]]
 
@@ -25,6 +25,10 @@ def test_any_decision_ends_an_offer(tls, vhosts):
 def test_backups_are_offered_unless_they_have_a_destination():
     assert "BACKUP=1" in offered({"BACKUP": ""})
     assert "BACKUP=1" not in offered({"BACKUP": "", "BACKUP_TO": "s3://vault/shop"})
+
+
+def test_the_replay_log_is_offered():
+    assert "RMQCLUSTER_REPLAY_HOURS=24" in offered({"RMQCLUSTER_REPLAY_HOURS": ""})
 
 
 def test_some_offers_depend_on_the_cluster():
