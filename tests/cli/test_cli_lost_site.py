@@ -3,6 +3,7 @@
 import io
 import os
 from contextlib import nullcontext
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,10 +14,12 @@ from rmqcluster.backups.model.contents import Inventory
 from rmqcluster.backups.model.manifest import Manifest
 from rmqcluster.backups.restoring import new_site
 from rmqcluster.backups.storing.files import archive
+from rmqcluster.backups.storing.points.writer import PointWriter
 from rmqcluster.base.process.programs import Completed
 from rmqcluster.broker.definitions.desired import with_hash
 from rmqcluster.cli.main import run
 from rmqcluster.cli.maintain import lost_site, restore, restore_progress
+from rmqcluster.cli.maintain.backup_site import destination_at
 from rmqcluster.cli.maintain.passwords_for_points import leave_passwords
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER
@@ -29,9 +32,11 @@ from rmqcluster.deploy.rollout.model import RolloutPlan, Step, StepKind
 from rmqcluster.deploy.swarm import host_job
 from rmqcluster.deploy.swarm.engine import containers
 from rmqcluster.deploy.swarm.facts import Image
-from rmqcluster.deploy.swarm.project import directory
+from rmqcluster.deploy.swarm.project import directory, wanted
+from rmqcluster.destinations.registry import open_storage
 from rmqcluster.destinations.s3 import S3Destination
 from rmqcluster.errors import NotRunning, OperationRefused
+from tests.support import points
 
 AT = datetime(2026, 3, 1, 3, 17, tzinfo=UTC)
 DEPLOY = lost_site._deploy
@@ -96,7 +101,7 @@ def test_the_same_command_continues_with_the_same_directory_and_only_once(site, 
         patch.setattr(lost_site, "_deploy", fail)
         assert run([*site.words, "--yes"]) != 0
     first = written()
-    assert restore_progress.begun_from() == "2026-03-01T03:17:00+00:00"
+    assert restore_progress.begun_from()[0] == "2026-03-01T03:17:00+00:00"
 
     assert run([*site.words, "--yes"]) == run([*site.words, "--yes"]) == 0
     assert (written(), site.steps) == (first, ["deploy", "restore", "restore"])
@@ -141,10 +146,11 @@ def test_a_rollout_that_changes_no_account_leaves_no_passwords():
 @pytest.fixture
 def swarm(site, monkeypatch):
     """A backup of a stack, and a Swarm of two hosts on which it is not deployed."""
-    swarm = SimpleNamespace(services={}, with_volumes=set(), cluster_id="new")
+    swarm = SimpleNamespace(services={}, with_volumes=set(), cluster_id="new", mark={}, deployed=[])
     directory.copy(directory.names(), Path("../old"))
     saved = {name: SavedFile(Path("../old", name).read_bytes()) for name in directory.names()}
     saved |= {".env": SavedFile(b"STACK=shop\n")}
+    swarm.saved = saved
     back_up(Path("../b.zip"), site.keys, ClusterFiles(saved), {"users": [{"name": "admin"}]})
     nodes = [SimpleNamespace(id=name, name=name) for name in ("here", "there")]
     engine = SimpleNamespace(
@@ -156,9 +162,15 @@ def swarm(site, monkeypatch):
         return {node.id: Completed(0 if node.id in swarm.with_volumes else host_job.NO_VOLUME) for node in nodes}
 
     def contents():
-        return SimpleNamespace(cluster_id=swarm.cluster_id)
+        return SimpleNamespace(cluster_id=swarm.cluster_id, parameter=lambda _: swarm.mark)
 
-    deployment = SimpleNamespace(build=lambda: 0, up=lambda *_: site.steps.append("up"))
+    def up(options, _shape):
+        site.steps.append("up")
+        project = replace(wanted.find(Path(), {}), holds_back_applications=options.holds_back_applications)
+        swarm.deployed.append(set(project.render()["services"]))
+        return 0
+
+    deployment = swarm.deployment = SimpleNamespace(build=lambda: 0, up=up)
     monkeypatch.setattr(lost_site, "_deploy", DEPLOY)
     monkeypatch.setattr(lost_site, "Engine", lambda _: engine)
     monkeypatch.setattr(lost_site, "deployment_of", lambda _: deployment)
@@ -170,6 +182,100 @@ def swarm(site, monkeypatch):
 
 def test_a_blank_swarm_gets_the_saved_stack(site, swarm):
     assert (run([*site.words, "--yes"]), site.steps) == (0, ["up", "restore"])
+
+
+def with_services(saved, lines, settings=b""):
+    compose = saved["compose.yml"].content.replace(b"\nservices:\n", b"\nservices:\n" + lines)
+    compose = compose.replace(b"\nsecrets:\n", b"\nsecrets:\n  ca: {file: tls/shop/ca-and-public.pem}\n")
+    more = {"compose.yml": compose, "tls/shop/ca.pem": b"the old CA", ".env": saved[".env"].content + settings}
+    return ClusterFiles(saved | {name: SavedFile(content) for name, content in more.items()})
+
+
+def test_an_application_of_the_stack_starts_after_the_restore_with_the_trust_file_that_it_names(site, swarm):
+    saved = with_services(swarm.saved, b"  shop: {image: shop, secrets: [ca]}\n")
+    back_up(Path("../b.zip"), site.keys, saved, {"users": [{"name": "admin"}]})
+
+    assert (run([*site.words, "--yes"]), site.steps) == (0, ["up", "restore", "up"])
+
+    assert swarm.deployed[1] ^ swarm.deployed[0] == {"shop"} <= swarm.deployed[1]
+    assert Path("tls/shop/ca-and-public.pem").read_bytes().startswith(b"the old CA")
+
+
+@pytest.mark.parametrize(
+    ("setting", "is_needed"),
+    [(b"REDIS_HOST=store", True), (b"REDIS_URL=redis://a:b@shop_store:1/0", True), (b"REDIS_HOST=far", False)],
+)
+def test_a_service_that_the_cluster_needs_is_not_held_back(site, swarm, setting, is_needed):
+    saved = with_services(swarm.saved, b"  store: {image: redis}\n", setting + b"\n")
+    back_up(Path("../b.zip"), site.keys, saved, {"users": [{"name": "admin"}]})
+
+    assert (run([*site.words, "--yes"]), "store" in swarm.deployed[0]) == (0, is_needed)
+
+
+@pytest.fixture
+def vault(site, swarm, monkeypatch):
+    """The old site's points. `restored` has the backlog of each point that was restored."""
+    storage = open_storage(destination_at("../vault"))
+    Path("../vault").mkdir()
+    writer = PointWriter(storage, site.keys.points)
+
+    def add(backlog, saved=swarm.saved):
+        directory = sealing.seal(ClusterFiles(saved), site.keys)
+        return points.add_point(writer, {"orders": dict(enumerate(backlog, 1))}, directory=directory)
+
+    def run_restore(_site, source, *_, **__):
+        restored.append(points.records_of(source.backup)["orders"])
+        return 0
+
+    restored = []
+    monkeypatch.setattr(restore, "run_restore", run_restore)
+    words = ["restore", "--from", "../vault", "--key", "../backup.key", "--yes"]
+    return SimpleNamespace(add=add, restored=restored, words=words)
+
+
+def fail_to_deploy(swarm, vault, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(swarm.deployment, "build", lambda: 1)
+        assert run(vault.words) != 0
+
+
+def test_a_later_attempt_takes_the_point_that_is_then_the_newest(swarm, vault, monkeypatch):
+    vault.add([b"early"])
+    fail_to_deploy(swarm, vault, monkeypatch)
+    vault.add([b"early", b"late"])
+
+    assert (run(vault.words), vault.restored) == (0, [[b"early", b"late"]])
+
+
+@pytest.mark.parametrize("obstacle", ["other files", "half restored"])
+def test_a_later_attempt_leaves_a_newer_point_behind_only_if_it_is_told_to(swarm, vault, monkeypatch, capsys, obstacle):
+    first = vault.add([b"early"])
+    fail_to_deploy(swarm, vault, monkeypatch)
+    if obstacle == "half restored":
+        swarm.mark = {"of": "shop", "at": int(first.at.timestamp())}
+    changed = {".env": SavedFile(b"STACK=shop\nMQ_APP1_PASS=rotated\n")} if obstacle == "other files" else {}
+    vault.add([b"early", b"late"], swarm.saved | changed)
+
+    assert (run(vault.words), vault.restored) == (1, [])
+
+    said = capsys.readouterr().err
+    assert obstacle in said
+    assert (run([*vault.words, *said.split()[-2:]]), vault.restored) == (0, [[b"early"]])
+
+
+def test_a_half_restored_point_that_is_still_the_newest_is_continued(swarm, vault, monkeypatch):
+    swarm.mark = {"of": "shop", "at": int(vault.add([b"early"]).at.timestamp())}
+    fail_to_deploy(swarm, vault, monkeypatch)
+
+    assert (run(vault.words), vault.restored) == (0, [[b"early"]])
+
+
+def test_nothing_is_deployed_while_the_old_site_makes_points(swarm, vault, capsys):
+    vault.add([b"early"])
+    swarm.deployment.build = lambda: vault.add([b"early", b"late"]) and 0
+
+    assert (run(vault.words), swarm.deployed, vault.restored) == (1, [], [])
+    assert "still runs" in capsys.readouterr().err
 
 
 def test_a_stack_that_is_down_is_neither_started_nor_restored_into(site, swarm, capsys):
@@ -228,7 +334,7 @@ def test_a_backup_service_that_cannot_be_deployed_does_not_hold_up_the_restore(t
         raise BackupsNotDeployed("pip cannot download pyrage")
 
     monkeypatch.chdir(tmp_path)
-    lost_site._deploy(SimpleNamespace(up=up), RunOptions(yes=True))
+    lost_site._deploy(SimpleNamespace(up=up), RunOptions(yes=True), True, lambda: None)
 
     assert "warning: pip cannot download pyrage" in capsys.readouterr().err
 
@@ -249,7 +355,7 @@ def test_a_later_attempt_keeps_the_images_that_the_other_hosts_have_loaded(
     done = []
     deployment = SimpleNamespace(build=lambda: done.append("build"), up=lambda *_: done.append("up"))
 
-    lost_site._deploy(deployment, RunOptions(yes=True), is_first_attempt)
+    lost_site._deploy(deployment, RunOptions(yes=True), is_first_attempt, lambda: None)
 
     assert done == steps
 

@@ -116,7 +116,7 @@ def deploy(swarm: Swarm, directory: Path, key: Path, settings: Mapping[str, str]
     return CountedSite(urls, directory / "tls/fog/ca.pem")
 
 
-def restore_the_site(swarm: Swarm, terminal: Terminal, settings: Mapping[str, str], key: Path) -> None:
+def restore_the_site(swarm: Swarm, terminal: Terminal, settings: Mapping[str, str], key: Path) -> str:
     """There is no registry, so images that the command has built are loaded where it says, and it is typed again."""
     place_workers(swarm)
     variables = " ".join(f"{name}={value}" for name, value in settings.items() if name != "BACKUP_TO")
@@ -127,6 +127,16 @@ def restore_the_site(swarm: Swarm, terminal: Terminal, settings: Mapping[str, st
             terminal.type(f"{save} | docker --host {swarm.host(host).docker_host} load")
         output = terminal.type(line)
     assert "it has failed" not in output
+    return output
+
+
+def add_application(terminal: Terminal) -> None:
+    """It names the file that `up` derives from the CA, as the manual teaches."""
+    compose = terminal.directory / "compose.yml"
+    service = '  shop: {image: "${PROXY_IMAGE}", entrypoint: [sleep, infinity], secrets: [ca]}'
+    text = compose.read_text().replace("\nservices:\n", f"\nservices:\n{service}\n")
+    compose.write_text(text.replace("\nsecrets:\n", "\nsecrets:\n  ca: {file: tls/fog/ca-and-public.pem}\n"))
+    terminal.type("rmqcluster up --yes")
 
 
 def test_the_volumes_cover_a_mistake_until_there_is_a_destination(images: Images, tmp_path: Path) -> None:
@@ -202,6 +212,7 @@ def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_p
     directory, key, vault = tmp_path / "shop", tmp_path / "backup.key", tmp_path / "vault"
     with Swarm(3, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
         site = deploy(swarm, directory, key, storage.settings)
+        add_application(Terminal(swarm.manager, directory))
         task = Terminal(swarm.manager, directory).type("rmqcluster task submit hello --payload Ada").strip()
         with site.traffic():
             assert_no_secret_shows(swarm.manager, storage)
@@ -218,8 +229,10 @@ def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_p
 
     with Swarm(3, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
         terminal = Terminal(swarm.manager, directory)
-        restore_the_site(swarm, terminal, BUILDER | images.names | storage.settings, key)
+        output = restore_the_site(swarm, terminal, BUILDER | images.names | storage.settings, key)
 
+        assert "The restore has ended. Starting shop" in output
+        assert swarm.container("fog_shop")
         site.assert_restored([f"{host.address}:{PROXY_PORT}" for host in swarm.hosts], tmp_path)
         assert "Hello, Ada" in terminal.type(f"rmqcluster task wait {task}")
         await_point(terminal, "s3://")

@@ -154,10 +154,8 @@ def _on_blank_hosts(
     """Deploy the saved cluster from this directory, and restore everything into it."""
     from rmqcluster.cli.maintain import lost_site  # It needs Docker's SDK, which a member's image lacks.
 
-    if wanted.file is None and wanted.at is None:
-        wanted = replace(wanted, at=restore_progress.begun_from())
     with wanted.opened(deployment, None, replace(options, takes_over=True)) as found:
-        site = lost_site.rebuild(found, wanted.address, wanted.hosts, run)
+        site = lost_site.rebuild(found, wanted, run)
         if run.only_plan:
             return int(ExitCode.OK)
         source = replace(found.source, lines=(), asks=False, argument="")
@@ -165,7 +163,7 @@ def _on_blank_hosts(
         options = replace(options, adds=True, takes_over=True)
         code = run_restore(site, source, None, options, run, skip_refused=skip_refused)
     restore_progress.end()
-    return code
+    return max(code, lost_site.start_applications(run))
 
 
 def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:

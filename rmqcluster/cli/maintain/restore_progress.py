@@ -22,13 +22,14 @@ def is_blank(deployment: AnyDeployment) -> bool:
     return MARK.exists() and not target.option
 
 
-def begin(backup_time: datetime) -> None:
-    atomic.write_file(MARK, backup_time.isoformat(timespec="seconds").encode())
+def begin(backup_time: datetime, checksum: str) -> None:
+    atomic.write_file(MARK, f"{backup_time.isoformat(timespec='seconds')} {checksum}".encode())
 
 
-def begun_from() -> str | None:
-    """Return the time of the backup from which an interrupted restore has written this directory."""
-    return files.read_text(MARK) if MARK.exists() and Path(ENV).exists() else None
+def begun_from() -> tuple[str, str]:
+    """Return the time of the backup from which a restore has written this directory, and the checksum of its files."""
+    time, _, checksum = files.read_text(MARK).partition(" ")
+    return time, checksum
 
 
 def end() -> None:

@@ -139,7 +139,7 @@ def roll_out(
     with place(target) as inside:
         try:
             as_written = opening.own_project(target, inside.engine)
-            stack_project = as_written.having(edits)
+            stack_project = replace(as_written.having(edits), holds_back_applications=options.holds_back_applications)
             offer_host_labels(inside.engine, stack_project, options)
             prepared = up.prepare(stack_project, inside.engine)
             reclaimed, notes = (

@@ -4,6 +4,7 @@ Only files that the platform names are taken, so backups and unrelated files nev
 gets a place in its folder `outside-files`, so that writing the files back touches nothing elsewhere.
 """
 
+import hashlib
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -39,6 +40,11 @@ class ClusterFiles:
     def settings(self) -> dict[str, str]:
         """The variables to which `.env` gives a value."""
         return {name: value for name, value in env_file.parse(self.files[ENV].content, ENV).values.items() if value}
+
+    @property
+    def checksum(self) -> str:
+        digests = sorted((name, hashlib.sha256(file.content).hexdigest()) for name, file in self.files.items())
+        return hashlib.sha256(repr(digests).encode()).hexdigest()
 
     def with_settings(self, values: Mapping[str, str]) -> "ClusterFiles":
         """Return the files with these variables set in `.env`. An empty value unsets one. Raises ConfigurationError."""

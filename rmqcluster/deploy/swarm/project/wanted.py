@@ -78,6 +78,7 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
 # A variable that only looks like a secret is not hidden if its value has fewer characters, as in USE_TOKEN=1:
 # such a value occurs in too much other text.
 SECRET_MIN = 6
+_SERVER_ADDRESSES = (table.REDIS_URL, table.REDIS_HOST, table.DATABASE_URL, table.POSTGRES_HOST)
 
 
 @dataclass(frozen=True)
@@ -92,6 +93,7 @@ class Project:
     warnings: tuple[str, ...] = ()
     tls: TlsSetup | None = None  # depends on what is deployed, so `deploy.tls.settled` fills it in later
     backups: StackBackups | None = None  # likewise, by `deploy.backups.settled`
+    holds_back_applications: bool = False  # `render` leaves out the `application_services`.
 
     @property
     def stack(self) -> str:
@@ -166,6 +168,16 @@ class Project:
     def has_postgres(self) -> bool:
         """Whether the stack runs a PostgreSQL of its own."""
         return POSTGRES_ROLE in map(stack_file.role, self._outline.stack["services"].values())
+
+    @property
+    def application_services(self) -> list[str]:
+        """The user's own services. It has none if the cluster's Redis or PostgreSQL is one, which may need others."""
+        services = self._outline.stack["services"]
+        own = [name for name, service in services.items() if not stack_file.role(service)]
+        environments = [self.variables, *(services[name]["environment"] for name in services.keys() - own)]
+        addresses = [str(each.get(setting.name) or "") for each in environments for setting in _SERVER_ADDRESSES]
+        hosts = {host for address in addresses for host in re.findall(r"(?:^|//|[@,])([\w.-]+)", address)}
+        return own if hosts.isdisjoint([*own, *(f"{self.stack}_{name}" for name in own)]) else []
 
     def having(self, more: Mapping[str, str]) -> "Project":
         """Return a copy of the project with these variables added or replaced."""
@@ -303,6 +315,8 @@ class Project:
         self._wire_protocols(wired)
         if self.has_proxy and brokers(stack):
             self._wire_proxy(wired)
+        for name in self.application_services if self.holds_back_applications else ():
+            del stack["services"][name]
         return wired
 
     def _wire_protocols(self, wired: Wiring) -> None:
