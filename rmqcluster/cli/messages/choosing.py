@@ -42,16 +42,17 @@ def export_request(options: dict[str, Any], note: Say) -> ExportRequest:
     """Build the request of `peek` or `export`, and say how its times were understood."""
     options = dict(options)
     since, until = options.pop("since"), options.pop("until")
-    _check_period(since, until, note)
     selector = Selector(
         options.pop("message_id"), options.pop("routing_key"), tuple(map(_pair, options.pop("headers")))
     )
     is_consumed, reasons = options.pop("consumed"), tuple(dict.fromkeys(options.pop("reasons")))
     if not (is_consumed or reasons or selector != Selector()):
+        _check_period(since and since.replace(microsecond=0), until and until.replace(microsecond=0), note)
         options |= {name: int(moment.timestamp()) for name, moment in (("since", since), ("until", until)) if moment}
         return MessageRequest("export", **options)
     if options.get("remove"):
         raise click.UsageError("nothing can be removed from the replay log; leave out --remove")
+    _check_period(since, until, note)
     window = (round(1000 * since.timestamp()) if since else 0, round(1000 * until.timestamp()) if until else FOREVER_MS)
     reasons = reasons or (LEFT if is_consumed or until else tuple(Reason))
     query = ReplayQuery(
@@ -62,7 +63,7 @@ def export_request(options: dict[str, Any], note: Say) -> ExportRequest:
 
 def _check_period(since: datetime | None, until: datetime | None, note: Say) -> None:
     words = [f"{end} {in_both_zones(moment)}" for end, moment in (("from", since), ("before", until)) if moment]
-    if since and until and int(since.timestamp()) >= int(until.timestamp()):
+    if since and until and since >= until:
         raise click.UsageError(f"no time is {' on and '.join(words)}; --since has to be the earlier one")
     if words:
         note(f"reading the entries {', '.join(words)}")
