@@ -116,6 +116,8 @@ def test_a_killed_replay_brings_back_just_what_was_discarded_while_members_were_
             with site.channel() as channel:
                 assert len(taken(channel, QUEUE)) == GOOD
 
+            found = terminal.type(f"rmqcluster messages peek {QUEUE} --message-id {GOOD} --since {since}")
+            assert "acknowledged" in found
             words = ["replay", QUEUE, "--since", since, "--until", until, "--yes"]
             argv = ["env", "--chdir", str(directory), f"PYTHONPATH={PROJECT}", sys.executable, "-m", "rmqcluster"]
             print(terminal.host.kill_at("restored ", *argv, *words, seconds=MAKE_SECONDS))

@@ -9,7 +9,7 @@ import struct
 import zlib
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import asdict
 
 from rmqcluster.backups.reading.connection import Brokers
@@ -173,10 +173,16 @@ def read(
         yield data
 
 
-def records(data: bytes | memoryview) -> Iterator[tuple[int, memoryview]]:
-    """Yield the index and the record of each message in what `read` has yielded."""
-    view, start = memoryview(data), 0
-    while start < len(view):
-        index, _, size = _HEAD.unpack_from(view, start)
-        yield int.from_bytes(index), view[start + INDEX_BYTES : start + _HEAD.size + size]
-        start += _HEAD.size + size
+def records(parts: Iterable[bytes | memoryview]) -> Iterator[tuple[int, memoryview]]:
+    """Yield the index and the record of each message in what `read` has yielded, wherever that was cut on its way."""
+    waiting = bytearray()
+    for part in parts:
+        waiting += part
+        while len(waiting) >= _HEAD.size:
+            index, _, size = _HEAD.unpack_from(waiting)
+            if len(waiting) < (end := _HEAD.size + size):
+                break
+            yield int.from_bytes(index), memoryview(waiting[INDEX_BYTES:end])
+            del waiting[:end]
+    if waiting:
+        raise CommandFailed("the replay log's messages broke off")

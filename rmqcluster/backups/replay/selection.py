@@ -104,7 +104,7 @@ class ReplaySelection:
             self._site.ask_about_replay("read", argument, BatchOperator(lambda _: None, "", 0, sink))
 
         if any(stretch.runs for stretch in self._found.stretches):
-            yield from (record for data in _pulled(read) for _, record in finding.records(data))
+            yield from (record for _, record in finding.records(_pulled(read)))
 
 
 def _pulled(push: Callable[[Callable[[bytes], None]], None]) -> Iterable[bytes]:

@@ -56,7 +56,7 @@ def _messages(
     for stretch in found.stretches:
         rows = departures(stretch.rows)
         for data in finding.read(brokers, stretch, selector=query.selector, is_export=True):
-            for index, record in finding.records(data):
+            for index, record in finding.records([data]):
                 yield next(row for row in rows if row.at_index == index), _message(record)
             progress()
 
