@@ -192,6 +192,38 @@ def test_damage_on_one_member_is_made_up_for_and_damage_on_all_is_named(shop):
 
 
 @pytest.mark.slow
+def test_messages_that_have_waited_or_were_held_for_long_are_found_although_a_rebuilt_member_has_a_few_entries(shop):
+    cluster = shop.cluster
+    with shop.connection() as connection:
+        bodies = publish(connection.channel(), "waited", numbered(3000))
+        for _ in range(2):
+            roll_logs(cluster)
+            bodies += publish(connection.channel(), "waited", numbered(20_000, 2000))
+    time.sleep(5)
+    phases = Phases()
+    with shop.connection() as connection:
+        holder = connection.channel()
+        held, _, _ = holder.basic_get("waited")
+        assert bodies_in(shop, "waited") == bodies[1:]
+        phases.end()
+        for _ in range(3):
+            connection.sleep(3)
+            consumed(shop, "waited", numbered(10_000))
+            roll_logs(cluster)
+        holder.basic_ack(held.delivery_tag)
+    cluster.kill(3)
+    cluster.wipe_disk(3)
+    cluster.start(3)
+    cluster.await_members()
+    await_checkpoints(cluster, 3)
+    time.sleep(10)
+
+    said = cluster.ask(1, "replay", "waited", *phases.options(0, 0), "--plan")
+
+    assert (f"has {len(bodies):,} messages" in said, "note:" in said) == (True, False), said
+
+
+@pytest.mark.slow
 def test_a_message_that_a_channel_has_sent_twice_is_found_once(shop):
     send = """
         {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"untyped">>, queue, <<"twice">>)),

@@ -11,6 +11,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import asdict
+from itertools import count
 
 from rmqcluster.backups.reading.connection import Brokers
 from rmqcluster.backups.replay import history
@@ -68,7 +69,7 @@ def find(brokers: Brokers, query: ReplayQuery, progress: Callable[[], None]) -> 
         min(times(), default=None),
         max(times(), default=None),
         dict(counts),
-        sum(count for _, count in stretches) - messages,
+        sum(wanted for _, wanted in stretches) - messages,
         gaps,
         survey.absent,
         survey.files,
@@ -141,10 +142,10 @@ def _rows_in(rows: bytes, run: Run) -> bytes:
 def _located(survey: LogSurvey, replicas: Collection[str], vhost: str, rows: bytes, saved_to: int) -> LoggedMessages:
     """Return the messages that can be read, with their runs. Those up to the index `saved_to` need none."""
     saved, rows = rows[: (start := position_of(rows, saved_to + 1))], rows[start:]
-    log, files = survey.log(replicas, vhost), 1
-    while rows and not (log.runs and log.runs[0].first <= index_at(rows, 0)) and survey.widen(earlier=files):
-        log, files = survey.log(replicas, vhost), 2 * files
-    found = {run: found_rows for run in log.runs if (found_rows := _rows_in(rows, run))}
+    for doubling in count():
+        found = {run: found_rows for run in survey.log(replicas, vhost).runs if (found_rows := _rows_in(rows, run))}
+        if sum(map(len, found.values())) == len(rows) or not survey.look_back(2**doubling):
+            break
     return LoggedMessages(
         b"".join([saved, *found.values()]), [run._replace(first=max(run.first, saved_to + 1)) for run in found]
     )

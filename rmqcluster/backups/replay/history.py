@@ -5,6 +5,7 @@ entry that a replica has applied is committed, and so are all earlier ones of it
 committed, so is the one that it followed in any replica's log.
 """
 
+import math
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
@@ -77,6 +78,10 @@ class CommittedLog:
             found.append(run._replace(first=index + 1, last=min(run.last, last)))
             index = found[-1].last
         return found
+
+    def resumes_after(self, index: int) -> float:
+        """Return the first index of the next run, or infinity. A rebuilt member's runs may lie far ahead."""
+        return next((first for first in self._firsts if first > index), math.inf)
 
 
 def _committed_ends(runs: Sequence[Run], known: Collection[tuple[int, int]]) -> dict[int, int]:

@@ -25,6 +25,9 @@ class _MemberFiles:
     runs: dict[FileName, list[Run]] = field(default_factory=dict)
     read_rounds: set[FileName] = field(default_factory=set)
 
+    def last_index(self, replicas: Collection[str]) -> int:
+        return max((run.last for runs in self.runs.values() for run in runs if run.replica in replicas), default=0)
+
     def wanted_rounds(self) -> set[FileName]:
         """Return the rounds of the logs that are read, and one on either side. They name all replicas in those."""
         first, last = self.logs[self.start].number, self.logs[self.stop - 1].number
@@ -80,15 +83,21 @@ class LogSurvey:
         is_gone = is_replaced or self.types.get(vhost) != "quorum"
         return CommittedLog([run for run in runs if run.replica in replicas], self.of(replicas), is_gone=is_gone)
 
-    def widen(self, *, earlier: int = 0, later: int = 0) -> bool:
-        """Read so many more logs of each member. Tell whether there were any."""
-        before = [(at.start, at.stop) for at in self._members.values()]
-        for at in self._members.values():
-            at.start, at.stop = max(0, at.start - earlier), min(len(at.logs), at.stop + later)
-        if before == [(at.start, at.stop) for at in self._members.values()]:
-            return False
+    def look_back(self, logs: int) -> bool:
+        """Read so many earlier logs of each member. Tell whether there were any."""
+        members = [at for at in self._members.values() if at.start]
+        for at in members:
+            at.start = max(0, at.start - logs)
         self._read()
-        return True
+        return bool(members)
+
+    def look_ahead(self, replicas: Collection[str], index: float) -> bool:
+        """Read the next log of each member that has shown no entry from this index on. Tell whether there was any."""
+        members = [at for at in self._members.values() if at.stop < len(at.logs) and at.last_index(replicas) < index]
+        for at in members:
+            at.stop += 1
+        self._read()
+        return bool(members)
 
     def drop(self, node: str, problem: str) -> None:
         """Go on without a member's files."""
@@ -109,6 +118,7 @@ class LogSurvey:
 
     def _ask(self, step: str, files: Mapping[str, Iterable[FileName]], **fields: object) -> dict[str, list[Any]]:
         self._progress()
+        files = {node: names for node, names in files.items() if names}
         request = {"verb": "replay", "step": step, **fields}
         answers = self._brokers.ask_all(
             {node: request | {"files": [*map(str, names)]} for node, names in files.items()}

@@ -56,7 +56,7 @@ class Tracer:
         """Raises OperationRefused if the window has too many messages."""
         query, survey = self._query, self._survey
         while not any(each.time_ms < query.since_ms or not each.applied for each in self._usable()):
-            if not survey.widen(earlier=1):
+            if not survey.look_back(1):
                 break
         if not self._begin(-1):
             self._add_gap(query.since_ms, FOREVER_MS)
@@ -77,8 +77,8 @@ class Tracer:
                     continue
             elif not has_looked_back and self._start is not None and index == self._start.applied:
                 has_looked_back = True  # The next entry may have been written just before the checkpoint's log began.
-                survey.widen(earlier=1)
-            elif (log.runs and log.runs[-1].last > index) or not survey.widen(later=1):
+                survey.look_back(1)
+            elif not survey.look_ahead(self._replicas, log.resumes_after(index)):
                 time_ms = self._facts["time"]
                 if not self._begin(index):
                     self._add_gap(time_ms, FOREVER_MS)
