@@ -224,6 +224,34 @@ def test_messages_that_have_waited_or_were_held_for_long_are_found_although_a_re
 
 
 @pytest.mark.slow
+def test_restores_and_replays_know_what_the_others_have_brought_back(shop):
+    cluster, losses = shop.cluster, [numbered(200), [b"soon"] * 30]
+    undo, replay = ("restore", "--queue", "near", "--yes"), ("replay", "near", "--reason", "purged", "--yes")
+
+    def lose(bodies):
+        with shop.connection() as connection:
+            publish(connection.channel(), "near", bodies)
+            connection.channel().queue_purge("near")
+
+    for bodies in losses:
+        lose(bodies)
+    assert "with 30 messages. For those, type this command again" in cluster.ask(1, *undo)
+    cluster.ask(1, *undo)
+    assert bodies_in(shop, "near") == losses[0] + losses[1]
+    assert "restored before" in cluster.cli(1, *undo).stderr
+    assert "replayed or restored to near before" in cluster.cli(1, *replay, "--since", "1h").stderr
+
+    phases = Phases()
+    lose([b"last"])
+    phases.end()
+    cluster.ask(1, *replay, *phases.options(0, 0))
+    assert "restored before" in cluster.cli(1, *undo).stderr
+    cluster.ask(1, *undo, "--add")
+    assert bodies_in(shop, "near") == [b"last"] * 2
+    assert "does not show" in cluster.cli(1, *replay, "--since", "3h", "--until", "2h").stderr
+
+
+@pytest.mark.slow
 def test_a_message_that_a_channel_has_sent_twice_is_found_once(shop):
     send = """
         {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"untyped">>, queue, <<"twice">>)),

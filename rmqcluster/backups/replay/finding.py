@@ -57,6 +57,8 @@ def find(brokers: Brokers, query: ReplayQuery, progress: Callable[[], None]) -> 
         counts += traced.counts
         gaps += traced.gaps
         ends[min(replicas)] = traced.last_index
+    if not gaps and query.until_ms < survey.begins_ms:  # An earlier queue may have had the name.
+        gaps = [(query.since_ms, query.until_ms)]
     messages = sum(len(stretch.rows) for stretch, _ in stretches) // ROW_BYTES
 
     def times() -> Iterator[int]:

@@ -73,6 +73,11 @@ class LogSurvey:
         """The names of the files that were read, by member."""
         return {node: list(map(str, sorted({*at.runs, *at.read_rounds}))) for node, at in self._members.items()}
 
+    @property
+    def begins_ms(self) -> int:
+        """The time of the earliest round on any member, or 0 if there is none."""
+        return min((name.round_ms for at in self._members.values() for name in at.rounds[:1]), default=0)
+
     def of(self, replicas: Collection[str]) -> list[Checkpoint]:
         return [each for each in self.checkpoints if each.replica in replicas]
 

@@ -8,7 +8,7 @@ import hashlib
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from rmqcluster.backups.model.contents import REPLAYS_PARAMETER, Inventory
 from rmqcluster.backups.reading.site import BackupSite
@@ -18,6 +18,27 @@ from rmqcluster.base.strict_json import parse_json
 ENDED_MAX = 200
 
 
+class ReplaySpan(NamedTuple):
+    """Which messages a replay, or the undoing of a `loss`, brings back: by when and why they had left their queue."""
+
+    vhost: str
+    queue: str
+    into: str
+    reasons: Sequence[str]
+    first_ms: int
+    last_ms: int
+    loss: str = ""  # its id
+
+    def overlaps(self, other: "ReplaySpan") -> bool:
+        """Tell whether both may bring the same message to the same queue."""
+        if (self.vhost, self.queue, self.into) != (other.vhost, other.queue, other.into):
+            return False
+        if self.loss and other.loss:
+            return self.loss == other.loss
+        is_same_time = self.first_ms <= other.last_ms and other.first_ms <= self.last_ms
+        return is_same_time and not set(self.reasons).isdisjoint(other.reasons)
+
+
 @dataclass(frozen=True, slots=True)
 class BegunReplay:
     """A replay, or the undoing of a loss, that has begun to write."""
@@ -25,7 +46,7 @@ class BegunReplay:
     words: str  # the command that continues it
     query: ReplayQuery  # with the virtual host, and the ends that make it find the same again
     checksum: str
-    name: str  # what `ended` lists it as
+    span: ReplaySpan
     mark: str | None = None
     point_stamp: float | None = None
     lines: Sequence[str] = ()  # what its first plan has said of the loss
@@ -38,13 +59,16 @@ class BegunReplay:
 def begun(running: Inventory, name: str | None = None, vhost: str | None = None) -> list[BegunReplay]:
     """Return the unfinished replays of the queues with this name, or all."""
     rows = _record(running)["begun"].values()
-    found = (BegunReplay(**row | {"query": ReplayQuery.from_json(row["query"])}) for row in rows)
+    found = (
+        BegunReplay(**row | {"query": ReplayQuery.from_json(row["query"]), "span": ReplaySpan(*row["span"])})
+        for row in rows
+    )
     return [each for each in found if name in (None, each.query.name) and vhost in (None, each.query.vhost)]
 
 
-def ended(running: Inventory) -> list[str]:
-    """Return the names of the last replays that have ended."""
-    return list(_record(running)["ended"])
+def ended(running: Inventory) -> list[ReplaySpan]:
+    """Return what the last replays that have ended have brought back."""
+    return [ReplaySpan(*row) for row in _record(running)["ended"]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +87,7 @@ class ReplayMark:
     def end(self) -> None:
         record = _record(self.site.contents())
         others = {key: row for key, row in record["begun"].items() if key != self.replay.key}
-        _store(self.site, {"begun": others, "ended": [*record["ended"], self.replay.name][-ENDED_MAX:]})
+        _store(self.site, {"begun": others, "ended": [*record["ended"], self.replay.span][-ENDED_MAX:]})
         self.site.ask_about_replay("hold", {"keys": [self.replay.key], "files": {}}, None)
 
 

@@ -15,7 +15,8 @@ from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.replay import reports, unfinished
 from rmqcluster.backups.replay.model import Found, Reason, ReplayQuery, SoughtLoss
 from rmqcluster.backups.replay.selection import ReplaySelection
-from rmqcluster.backups.replay.unfinished import BegunReplay, ReplayMark
+from rmqcluster.backups.replay.survey import MARGIN_MS
+from rmqcluster.backups.replay.unfinished import BegunReplay, ReplayMark, ReplaySpan
 from rmqcluster.backups.restoring import restore_mark, sources
 from rmqcluster.backups.restoring.message_restoring import RestoreOptions
 from rmqcluster.backups.restoring.sources import RestoreSource
@@ -45,22 +46,32 @@ def for_replay(site: BackupSite, query: ReplayQuery, options: RestoreOptions, wo
     subject = f"{printable(query.name)} {reports.window_words(query)}"
     if found.first_ms is None or found.last_ms is None:
         raise refusal("\n".join([f"the replay log has no such message of {subject}", *notes]))
-    name = f"{selection.checksum[:16]} {options.into or ''}"
-    if name in unfinished.ended(running) and not (earlier or options.starts_over):
-        raise refusal(f"these {found.messages:,} messages have been replayed. To have them twice, add: --start-over")
+    reasons = [reason for reason in query.reasons if found.counts.get(reason)]
+    span = ReplaySpan(found.vhost, query.name, options.into or query.name, reasons, found.first_ms, found.last_ms)
+    if not (earlier or options.starts_over):
+        _refuse_repetition(span, unfinished.ended(running))
     _require_same(earlier, selection)
     _require_queue(running, running, found.vhost, query.name, options.into)
     first, last = (in_both_zones(reports.moment(time_ms)) for time_ms in (found.first_ms, found.last_ms))
-    reasons = " or ".join(reason for reason in query.reasons if found.counts.get(reason))
     lines = (
         f"The replay log has {quantity(found.messages, 'message')} of {subject}.",
-        f"They were {reasons}, the first at {first} and the last at {last}.",
+        f"They were {' or '.join(reasons)}, the first at {first} and the last at {last}.",
     )
-    replay = BegunReplay(words, _repeatable(query, found), selection.checksum, name, mark)
+    replay = BegunReplay(words, _repeatable(query, found), selection.checksum, span, mark)
     fields = {"replay_log": reports.found_json(query, found)}
     return RestoreSource(
         NAME, selection, (*lines, *notes), fields, asks=True, mark=ReplayMark(site, replay, found.files)
     )
+
+
+def _refuse_repetition(span: ReplaySpan, ended: Sequence[ReplaySpan]) -> None:
+    for other in filter(span.overlaps, ended):
+        first, last = (in_both_zones(reports.moment(time_ms)) for time_ms in (other.first_ms, other.last_ms))
+        raise refusal(
+            f"the messages that were {' or '.join(other.reasons)} from {first} until {last} have been replayed or "
+            f"restored to {printable(span.into)} before. Choose a time without them. To have them twice, add: "
+            "--start-over"
+        )
 
 
 def for_loss(
@@ -106,8 +117,10 @@ def _undoing(
     words: str,
 ) -> RestoreSource:
     witnesses = {loss: _witness(loss, saving) for loss in losses}
-    undone = _undone(running, witnesses)
+    undone = _undone(running, witnesses, options.into)
     loss, others = choosing.largest_of_incident(losses, undone)
+    if loss in undone and not (options.adds or options.starts_over):
+        raise refusal(f"{_what_happened(loss)}. Those have been restored before. To have them twice, add: --add")
     listed = witnesses[loss]
     query, found = _sought(site, loss, (listed and saving[listed].listed_at) or 0)
     point = listed.repository.point(listed.summary.number) if listed else None
@@ -117,11 +130,12 @@ def _undoing(
     origin = f"{listed.label} and the replay log" if listed else NAME
     lines = [f"{_what_happened(loss)}. Just those messages come back, from {origin}."]
     lines += [f"note: {line}" for line in reports.lacks(query, replace(found, gaps=()))]
-    lines += [f"note: {_what_happened(other)}. For those, type:  {_replaying(other)}" for other in others]
+    lines += [f"note: {_what_happened(other)}. For those, type this command again" for other in others]
     lines += ["note: these messages have been restored before, so they would come twice"] * (loss in undone)
     stamp = listed.at.timestamp() if listed else None
-    replay = BegunReplay(words, query, selection.checksum, loss.id, point_stamp=stamp, lines=lines[:1])
-    return _source(site, replay, selection, found, lines, is_emptied=loss not in undone)
+    span = _span(loss, options.into)._replace(first_ms=found.first_ms or 0, last_ms=found.last_ms or 0)
+    replay = BegunReplay(words, query, selection.checksum, span, point_stamp=stamp, lines=lines[:1])
+    return _source(site, replay, selection, found, lines)
 
 
 def _continued(
@@ -134,20 +148,14 @@ def _continued(
     point = listed.repository.point(listed.summary.number) if listed else None
     selection = ReplaySelection(site, running, earlier.query, found, point=point)
     _require_same(earlier, selection)
-    return _source(site, earlier, selection, found, [printable(line, 500) for line in earlier.lines], is_emptied=True)
+    return _source(site, earlier, selection, found, [printable(line, 500) for line in earlier.lines])
 
 
 def _source(
-    site: BackupSite,
-    replay: BegunReplay,
-    selection: ReplaySelection,
-    found: Found,
-    lines: Sequence[str],
-    *,
-    is_emptied: bool,
+    site: BackupSite, replay: BegunReplay, selection: ReplaySelection, found: Found, lines: Sequence[str]
 ) -> RestoreSource:
     backup = Candidate(selection.manifest.at, selection.manifest.cluster_id, None)
-    offer = BackupOffer(backup, emptied=frozenset({(found.vhost, replay.query.name)} if is_emptied else ()))
+    offer = BackupOffer(backup, emptied=frozenset({(found.vhost, replay.query.name)}))
     fields = {"replay_log": reports.found_json(replay.query, found)}
     mark = ReplayMark(site, replay, found.files)
     return RestoreSource(NAME, selection, tuple(lines), fields, offer, asks=True, mark=mark)
@@ -180,23 +188,32 @@ def _witness(loss: PlacedLoss, saving: dict[ListedPoint, SavedQueue]) -> ListedP
     return max(reversed(earlier), key=lambda point: saving[point].listed_at or 0, default=None)
 
 
-def _undone(running: Inventory, witnesses: dict[PlacedLoss, ListedPoint | None]) -> set[PlacedLoss]:
+def _undone(running: Inventory, witnesses: dict[PlacedLoss, ListedPoint | None], into: str | None) -> set[PlacedLoss]:
     """Return the losses that have been undone from the replay log, or from the point just before them."""
     ended, refills = unfinished.ended(running), sources.refills(running)
-    undone = set()
+    replayed = {loss for loss in witnesses if any(map(_span(loss, into).overlaps, ended))}
+    undone = set(replayed)
     for loss, point in witnesses.items():
         same_point = [other for other, each in witnesses.items() if each is point]
         is_refilled = point is not None and (int(point.at.timestamp()), loss.vhost, loss.queue) in refills
-        if loss.id in ended or (is_refilled and loss is same_point[0] and all(o.id not in ended for o in same_point)):
+        if is_refilled and into is None and loss is same_point[0] and replayed.isdisjoint(same_point):
             undone.add(loss)
     return undone
+
+
+def _span(loss: PlacedLoss, into: str | None) -> ReplaySpan:
+    """Return the span in which the loss's messages have left. Its time is not that of the queue's log."""
+    at_ms = round(1000 * loss.at)
+    return ReplaySpan(
+        loss.vhost, loss.queue, into or loss.queue, [_reason(loss)], at_ms - MARGIN_MS, at_ms + MARGIN_MS, loss.id
+    )
 
 
 def _sought(site: BackupSite, loss: PlacedLoss, saved_to: int) -> tuple[ReplayQuery, Found]:
     """Find the messages of a loss. Raises _Unknown."""
     at_ms, is_purge = round(1000 * loss.at), loss.kind is LossKind.PURGE
     sought = SoughtLoss(at_ms, loss.messages if is_purge else None, loss.replicas)
-    reasons = (Reason.PURGED if is_purge else Reason.DELETED,)
+    reasons = (_reason(loss),)
     for searched_ms in SEARCHED_MS:
         window = (at_ms - searched_ms, at_ms + searched_ms)
         query = ReplayQuery(loss.queue, loss.vhost, *window, reasons, loss=sought, saved_to=saved_to)
@@ -251,8 +268,5 @@ def _what_happened(loss: PlacedLoss) -> str:
     return choosing.what_happened(Rescue((loss.vhost, loss.queue), loss.at, None, loss))
 
 
-def _replaying(loss: PlacedLoss) -> Command:
-    since, until = (datetime.fromtimestamp(int(loss.at) + seconds, UTC) for seconds in (-1, 2))
-    reason = Reason.PURGED if loss.kind is LossKind.PURGE else Reason.DELETED
-    times = {"since": f"{since:%Y-%m-%dT%H:%M:%SZ}", "until": f"{until:%Y-%m-%dT%H:%M:%SZ}"}
-    return Command(with_names("replay", loss.queue, vhost=loss.vhost, **times, reason=reason))
+def _reason(loss: PlacedLoss) -> Reason:
+    return Reason.PURGED if loss.kind is LossKind.PURGE else Reason.DELETED

@@ -83,8 +83,8 @@ def _window_ms(since: str, until: str | None) -> tuple[int, int]:
     if end is None:
         return round(1000 * first.timestamp()), FOREVER_MS
     if first >= end:
-        times = f"from {in_both_zones(first)} on and before {in_both_zones(end)}"
-        raise click.UsageError(f"no time is {times}; --since has to be the earlier one")
+        times = f"it is {in_both_zones(first)}, and --until is {in_both_zones(end)}"
+        raise click.UsageError(f"--since has to be the earlier one, but {times}")
     return round(1000 * first.timestamp()), round(1000 * end.timestamp())
 
 

@@ -64,7 +64,8 @@ def export_request(options: dict[str, Any], note: Say) -> ExportRequest:
 def _check_period(since: datetime | None, until: datetime | None, note: Say) -> None:
     words = [f"{end} {in_both_zones(moment)}" for end, moment in (("from", since), ("before", until)) if moment]
     if since and until and since >= until:
-        raise click.UsageError(f"no time is {' on and '.join(words)}; --since has to be the earlier one")
+        times = f"it is {in_both_zones(since)}, and --until is {in_both_zones(until)}"
+        raise click.UsageError(f"--since has to be the earlier one, but {times}")
     if words:
         note(f"reading the entries {', '.join(words)}")
 

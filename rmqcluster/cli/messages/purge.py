@@ -66,11 +66,12 @@ def purge(
         outcome = "done"
     else:
         outcome = "incomplete"
-    if saved["point"] is not None:
-        _say_how_to_undo([entry for entry in answer["queues"] if entry["outcome"] == PURGED])
     code = ExitCode.OK if answer["is_complete"] else ExitCode.DEGRADED
     document = {"outcome": outcome, "queues": answer["queues"], "point": saved["point"], "warnings": saved["warnings"]}
-    return render(Printout(answer["text"], document, code), options)
+    render(Printout(answer["text"], document, code), options)
+    if saved["point"] is not None:
+        _say_how_to_undo([entry for entry in answer["queues"] if entry["outcome"] == PURGED])
+    return int(code)
 
 
 def _saved(target: ClusterTarget, request: PurgePointRequest | None, said: Collection[object] = ()) -> Answer:
