@@ -118,7 +118,6 @@ def deploy(swarm: Swarm, directory: Path, key: Path, settings: Mapping[str, str]
 
 def restore_the_site(swarm: Swarm, terminal: Terminal, settings: Mapping[str, str], key: Path) -> str:
     """There is no registry, so images that the command has built are loaded where it says, and it is typed again."""
-    place_workers(swarm)
     variables = " ".join(f"{name}={value}" for name, value in settings.items() if name != "BACKUP_TO")
     line = f"{variables} rmqcluster restore --from {settings['BACKUP_TO']} --key {key} --yes"
     output = terminal.type(f"{line} || echo it has failed")
@@ -212,7 +211,6 @@ def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_p
     directory, key, vault = tmp_path / "shop", tmp_path / "backup.key", tmp_path / "vault"
     with Swarm(3, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
         site = deploy(swarm, directory, key, storage.settings)
-        add_application(Terminal(swarm.manager, directory))
         task = Terminal(swarm.manager, directory).type("rmqcluster task submit hello --payload Ada").strip()
         with site.traffic():
             assert_no_secret_shows(swarm.manager, storage)
@@ -229,10 +227,9 @@ def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_p
 
     with Swarm(3, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
         terminal = Terminal(swarm.manager, directory)
-        output = restore_the_site(swarm, terminal, BUILDER | images.names | storage.settings, key)
+        place_workers(swarm)
+        restore_the_site(swarm, terminal, BUILDER | images.names | storage.settings, key)
 
-        assert "The restore has ended. Starting shop" in output
-        assert swarm.container("fog_shop")
         site.assert_restored([f"{host.address}:{PROXY_PORT}" for host in swarm.hosts], tmp_path)
         assert "Hello, Ada" in terminal.type(f"rmqcluster task wait {task}")
         await_point(terminal, "s3://")
@@ -242,3 +239,34 @@ def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_p
         wait_until(lambda: re.search("(?m)^(last|no) backup", status()), PATIENCE_SECONDS, "no point is expected")
         terminal.type("rmqcluster clean --name fog")
         assert [host.name for host in swarm.hosts if "backup" in host.docker("volume", "ls")] == []
+
+
+def test_the_application_of_a_lost_stack_starts_once_its_messages_are_back(images: Images, tmp_path: Path) -> None:
+    directory, key, vault = tmp_path / "shop", tmp_path / "backup.key", tmp_path / "vault"
+    directory.mkdir()
+    with Swarm(1, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
+        terminal = Terminal(swarm.manager, directory)
+        terminal.type("rmqcluster init --single-host --no-tasks")
+        settings = {"PUBLISH": "1", "RMQCLUSTER_SIZE": "1", "BACKUP_EVERY_SECONDS": "10", **storage.settings}
+        environment.set_values(directory / ".env", settings)
+        terminal.type("rmqcluster up")
+        add_application(terminal)
+        shutil.copy(directory / "backup.key", key)
+        password = environment.read(directory / ".env", {})["MQ_APP1_PASS"]
+        url = f"amqps://app1:{password}@{{}}:{PROXY_PORT}/app1"
+        site = CountedSite([url.format(swarm.manager.address)], directory / "tls/fog/ca.pem")
+        site.purge_letters()
+        assert "Just those messages come back" in terminal.type(f"rmqcluster restore --queue {LETTERS} --yes")
+        await_point(terminal, "s3://")
+    shutil.rmtree(directory)
+    directory.mkdir()
+
+    with Swarm(1, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
+        terminal = Terminal(swarm.manager, directory)
+        output = restore_the_site(swarm, terminal, BUILDER | images.names | storage.settings, key)
+
+        before, _, after = output.partition("The restore has ended. Starting shop")
+        assert ("deploy shop" in before, bool(after)) == (False, True)
+        assert swarm.container("fog_shop")
+        site.urls = [url.format(swarm.manager.address)]
+        site.assert_letters()
