@@ -132,7 +132,8 @@ def restore_the_site(swarm: Swarm, terminal: Terminal, settings: Mapping[str, st
 def add_application(terminal: Terminal) -> None:
     """It names the file that `up` derives from the CA, as the manual teaches."""
     compose = terminal.directory / "compose.yml"
-    service = '  shop: {image: "${PROXY_IMAGE}", entrypoint: [sleep, infinity], secrets: [ca]}'
+    image = re.search(r"image: (.*REDIS_IMAGE.*)", compose.read_text())[1]
+    service = f"  shop:\n    image: {image}\n    entrypoint: [sleep, infinity]\n    secrets: [ca]"
     text = compose.read_text().replace("\nservices:\n", f"\nservices:\n{service}\n")
     compose.write_text(text.replace("\nsecrets:\n", "\nsecrets:\n  ca: {file: tls/fog/ca-and-public.pem}\n"))
     terminal.type("rmqcluster up --yes")
