@@ -60,7 +60,7 @@ def test_an_old_version_is_a_risk_that_says_what_is_off_and_how_to_accept_it(acc
     assert reading.verdict is Verdict.HEALTHY
     assert warning == f"WARN {reading.risks[RiskKind.VERSION].text}"
     assert warning.startswith("WARN RabbitMQ 4.0.5 is older than 4.3.3")
-    assert warning.endswith("backing up and restoring messages")
+    assert warning.endswith("backing up and restoring messages, replaying consumed messages")
     assert "RMQCLUSTER_ACCEPTED_RABBITMQ=4.0" in remedy
 
 
