@@ -80,17 +80,18 @@ def test_an_upgrade_to_4_4_leaves_its_flag_to_enable():
     assert v.pending_flags("4.4.2", FLAGS["4.3"]) == {"rabbitmq_4.4.0"}
 
 
-OLD = (v.SAFE_CONFIRMS, v.JANITOR, v.MESSAGE_BACKUPS)
+OLD = (v.SAFE_CONFIRMS, v.REPLAY_LOG, v.JANITOR, v.MESSAGE_BACKUPS)
 OLDEST = (*OLD, v.BOOT_STEP, v.WORKLOAD_WARNINGS, v.BROKER_MOVES, v.CONVERSIONS)
-TOO_NEW = (v.JANITOR, v.BOOT_STEP, v.MESSAGE_BACKUPS, v.UPGRADE_CHECKS, v.PURGE_RECORDS, v.BROKER_MOVES, v.CONVERSIONS)
+TOO_NEW = (*OLD[1:], v.BOOT_STEP, v.UPGRADE_CHECKS, v.PURGE_RECORDS, v.BROKER_MOVES, v.CONVERSIONS)
 
 
 @pytest.mark.parametrize(
     ("version", "features"),
     [
         *((version, ()) for version in ("4.3.3", "4.3.10", "4.4.0", "4.4.99", "4.3")),
-        *((version, OLD[:1]) for version in ("4.2.3", "4.2.9", "4.3.2")),
-        ("4.2.2", OLD[:2]),
+        ("4.3.2", OLD[:1]),
+        *((version, OLD[:2]) for version in ("4.2.3", "4.2.9")),
+        ("4.2.2", OLD[:3]),
         *((version, OLD) for version in ("3.13.0", "4.0.5", "4.1.8")),
         *((version, OLDEST) for version in ("3.10.8", "3.12.14")),
         *((version, TOO_NEW) for version in ("4.5.0", "5.0.0-rc.1")),
