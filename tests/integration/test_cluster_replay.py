@@ -14,9 +14,9 @@ import pytest
 from rmqcluster.cluster.core.versions import REPLAY_LOG
 from rmqcluster.deploy.demo import node
 from rmqcluster.errors import ExitCode
-from tests.backups.replay.ledger import Program
-from tests.backups.replay.rig import MARK, Phases, await_checkpoints, files_of, peeked, roll_logs, taken
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.replay_ledger import Program
+from tests.support.replay_rig import MARK, Phases, await_checkpoints, files_of, peeked, roll_logs, taken
 from tests.support.storage_servers import small_disk
 
 pytestmark = [pytest.mark.broker, pytest.mark.timeout(1500)]

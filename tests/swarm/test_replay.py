@@ -11,13 +11,13 @@ from datetime import UTC, datetime
 import pika
 import pytest
 
-from tests.backups.replay.rig import MARK, taken
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.drivers.on_swarm import SwarmDriver
+from tests.support.replay_rig import MARK, taken
 from tests.support.swarm.images import PROJECT
 from tests.support.swarm.stack import MAKE_SECONDS
 from tests.support.swarm.swarms import Swarm
-from tests.swarm.test_restore_points import deploy
+from tests.swarm.counted_stack import deploy
 from tests.swarm.typed import Terminal
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]

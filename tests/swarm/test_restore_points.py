@@ -15,7 +15,6 @@ from rmqcluster.cluster.core.points import POINTS_PARAMETER
 from rmqcluster.deploy.swarm.facts import BACKUP
 from rmqcluster.deploy.swarm.project import environment
 from rmqcluster.errors import ExitCode
-from tests.support import printed_lines
 from tests.support.common import PATIENCE_SECONDS, wait_until
 from tests.support.counted_site import LETTER_COUNT, LETTERS, CountedSite
 from tests.support.storage_servers import S3Server, s3_server
@@ -24,18 +23,13 @@ from tests.support.swarm.hosts import Host
 from tests.support.swarm.images import BUILDER, Images
 from tests.support.swarm.stack import restarted
 from tests.support.swarm.swarms import Swarm
+from tests.swarm.counted_stack import PROXY_PORT, deploy, place_workers
 from tests.swarm.typed import Terminal
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
 
-PROXY_PORT = 5681
 POLL_SECONDS = 5.0
 POINT_SECONDS = 2 * PATIENCE_SECONDS  # Another host may first have to take over, and a third to copy the point.
-
-
-def place_workers(swarm: Swarm) -> None:
-    for label, host in zip(("worker1", "worker2"), swarm.hosts[1:3], strict=True):
-        swarm.manager.docker("node", "update", "--label-add", f"{label}=true", host.name)
 
 
 def await_point(terminal: Terminal, place: str = "", *, may_have_gaps: bool = False, is_copied: bool = False) -> dict:
@@ -99,21 +93,6 @@ def lose_the_working_host(swarm: Swarm, directory: Path, site: CountedSite) -> H
     await_point(Terminal(swarm.manager, directory), "s3://", may_have_gaps=True)  # It may have had the task database.
     site.await_progress()
     return working
-
-
-def deploy(swarm: Swarm, directory: Path, key: Path, settings: Mapping[str, str]) -> CountedSite:
-    """Deploy a new stack, move its key away as `up` advises, and start the applications."""
-    place_workers(swarm)
-    directory.mkdir()
-    terminal = Terminal(swarm.manager, directory)
-    terminal.type("rmqcluster init")
-    environment.set_values(directory / ".env", {"PUBLISH": "1", **settings})
-    last_line = printed_lines.closing(terminal.type("rmqcluster up 2>&1"))[-1]
-    assert ("a lost site is not covered" in last_line) is ("BACKUP_TO" not in settings)
-    shutil.move(last_line.split()[-1], key)
-    password = environment.read(directory / ".env", {})["MQ_APP1_PASS"]
-    urls = [f"amqps://app1:{password}@{host.address}:{PROXY_PORT}/app1" for host in swarm.hosts]
-    return CountedSite(urls, directory / "tls/fog/ca.pem")
 
 
 def restore_the_site(swarm: Swarm, terminal: Terminal, settings: Mapping[str, str], key: Path) -> str:

@@ -3,9 +3,9 @@
 import pika
 import pytest
 
-from tests.backups.replay.rig import taken
 from tests.support.clusters.typed_demo import typed_demo
 from tests.support.common import PATIENCE_SECONDS, wait_until
+from tests.support.replay_rig import taken
 
 pytestmark = [pytest.mark.broker, pytest.mark.slow, pytest.mark.timeout(900)]
 ORDERS = [b"order %d" % number for number in range(1200)]
