@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import shutil
 import subprocess
 import sys
@@ -249,6 +250,54 @@ def test_restores_and_replays_know_what_the_others_have_brought_back(shop):
     cluster.ask(1, *undo, "--add")
     assert bodies_in(shop, "near") == [b"last"] * 2
     assert "does not show" in cluster.cli(1, *replay, "--since", "3h", "--until", "2h").stderr
+
+
+@pytest.mark.slow
+def test_the_time_of_a_loss_chooses_that_one_and_undoes_it_exactly_once(shop):
+    cluster = shop.cluster
+    with shop.connection() as connection:
+        channel = connection.channel()
+        publish(channel, "timed", numbered(200))
+        channel.queue_purge("timed")
+        connection.sleep(1)
+        publish(channel, "timed", [b"small"])
+    cluster.ask(1, "purge", "timed", "--yes", "--no-point")
+    (at,) = re.findall(r"purged .*at (\S+ \S+) UTC, with 1 ", cluster.ask(1, "restore", "--queue", "timed", "--plan"))
+    undo = ("restore", "--queue", "timed", "--at", f"{at}Z", "--yes")
+
+    assert "Just those messages come back" in cluster.ask(1, *undo)
+
+    assert bodies_in(shop, "timed") == [b"small"]
+    assert "restored before" in cluster.cli(1, *undo).stderr
+
+
+@pytest.mark.slow
+def test_a_replay_that_lacks_what_a_stopped_member_may_have_waits_for_that_or_for_consent(shop):
+    cluster, phases = shop.cluster, Phases()
+    early = consumed(shop, "halves", numbered(20))
+    phases.end()
+    roll_logs(cluster)
+    for number in (1, 2):
+        wait_until(
+            lambda at=number: files_of(cluster, at, "*.wal")[-2].stat().st_nlink == 1, PATIENCE_SECONDS, "a roll"
+        )
+        for path in [*files_of(cluster, number, "*.wal")[:-1], *files_of(cluster, number, "*.checkpoints")]:
+            path.unlink()
+    await_checkpoints(cluster, 1, 2)
+    phases.end()
+    late = consumed(shop, "halves", [b"late"])
+    phases.end()
+    cluster.kill(3)
+    words = ("replay", "halves", "--yes", "--into", "whole")
+
+    refused = cluster.cli(1, *words, *phases.options(0, 2))
+    assert (refused.returncode, "--partial" in refused.stderr) == (ExitCode.DEGRADED, True), refused.stdout
+    cluster.ask(1, *words, *phases.options(0, 2), "--partial")
+    cluster.start(3)
+    cluster.await_members()
+    wait_until(lambda: cluster.cli(1, *words, *phases.options(0, 0)).returncode == 0, PATIENCE_SECONDS, "the rest")
+
+    assert bodies_in(shop, "whole") == late + early
 
 
 @pytest.mark.slow

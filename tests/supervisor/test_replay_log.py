@@ -33,8 +33,11 @@ class Member:
         self.number = 0
         broker = SimpleNamespace(version=version, phase=BrokerPhase.READY, since=1.0)
         self.o = SimpleNamespace(broker=broker, disk=SimpleNamespace(marker=SimpleNamespace(cluster_id="cluster")))
-        settings = SimpleNamespace(node="rabbit@a", replay_hours=hours, members_per_host=1)
-        self.keeper = ReplayLogKeeper(settings, self, lambda: self.o)
+        self.settings = SimpleNamespace(node="rabbit@a", replay_hours=hours, members_per_host=1)
+        self.start()
+
+    def start(self):
+        self.keeper = ReplayLogKeeper(self.settings, self, lambda: self.o)
 
     def roll(self, content=b""):
         self.number += 1
@@ -120,6 +123,46 @@ def test_it_has_nothing_of_an_earlier_cluster_nor_of_a_rabbitmq_that_it_cannot_r
     assert (member.kept(), (member.state_dir / "replay/earlier").exists()) == (kept, False)
 
 
+@pytest.mark.usefixtures("quick")
+def test_it_outlasts_the_new_id_that_recover_gives_the_cluster(tmp_path):
+    member = Member(tmp_path)
+    member.keeper.alarm_bytes = -(2**60)
+    for content in (b"earlier", b"in use"):
+        member.roll(content)
+        member.keeper.step()
+
+    member.o.disk.marker.cluster_id, member.directory = "recovered", member.directory.with_name("recovered")
+    member.keeper.step()
+
+    assert (member.kept(), [*member.directory.parent.iterdir()]) == ([b"earlier", b"in use"], [member.directory])
+
+
+@pytest.mark.usefixtures("quick")
+def test_a_clock_that_jumps_ahead_deletes_neither_a_log_nor_a_hold_also_after_a_restart(tmp_path):
+    member = Member(tmp_path)
+    member.keeper.alarm_bytes = -(2**60)
+    for content in (b"earlier", b"in use"):
+        member.roll(content)
+        member.keeper.step()
+    (member.directory / "held-1").mkdir()
+    for path in member.directory.iterdir():
+        os.utime(path, (path.stat().st_mtime - 1000 * HOUR,) * 2)
+
+    member.start()
+    member.keeper.alarm_bytes = -(2**60)
+    member.keeper.step()
+
+    assert (member.kept(), (member.directory / "held-1").exists()) == ([b"earlier", b"in use"], True)
+
+
+@pytest.mark.parametrize(
+    ("now", "times", "moment"),
+    [(1010, [900], 1010), (9000, [900, 8990], 1011), (9000, [400, 8000, 8990], 8000), (9000, [400], 9000), (5, [9], 5)],
+)
+def test_files_expire_by_the_clock_which_skips_ahead_only_where_nothing_would_be_lost(now, times, moment):
+    assert replay_log.expiry_time(1000, 10, now, times, kept_seconds=500) == moment
+
+
 def log(number, age_hours, size_bytes=100, is_in_use=False):
     return KeptFile(FileName(number), size_bytes, NOW - age_hours * HOUR, is_in_use)
 
@@ -179,7 +222,7 @@ def test_rounds_follow_the_growth_of_the_logs_and_an_idle_broker_is_asked_nothin
 
     assert [calls_after(mib) for mib in (0, 0, 1, 0)] == [["round"], [], ["new ones"], []]
     broker.cost_bytes = 10 * MIB
-    assert [calls_after(mib) for mib in (60, 150, 200)] == [["round"], ["new ones"], ["round"]]
+    assert [calls_after(mib) for mib in (60, 150, 550)] == [["round"], ["new ones"], ["round"]]
     for path in member.directory.glob("*.checkpoints"):
         path.unlink()
     assert calls_after(0) == ["round"]

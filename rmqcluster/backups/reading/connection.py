@@ -1,5 +1,6 @@
 """The connection to our modules in the brokers (`broker/erlang/backup/`), which save and restore messages."""
 
+import atexit
 import json
 import os
 import struct
@@ -14,6 +15,7 @@ from rmqcluster.base.strict_json import parse_json
 from rmqcluster.base.text import printable
 from rmqcluster.broker.erlang import called
 from rmqcluster.broker.erlang.modules import Modules
+from rmqcluster.broker.node.evaluation import PING, PING_SECONDS, IdleEvaluators
 from rmqcluster.broker.node.relay import SILENCE_SECONDS, Packet, Relay
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS, NEWEST_NAME, series_name
 from rmqcluster.errors import BrokerUnavailable, CommandFailed, OperationRefused
@@ -125,6 +127,16 @@ class Brokers:
         self._send(self.node, {"verb": "evaluate", "ms": round(1000 * seconds)}, expression.encode())
         return parse_json(bytes(self._receive(FIRST_WORD_SECONDS, seconds + FIRST_WORD_SECONDS)[1]))
 
+    def answers(self) -> bool:
+        """Tell whether the broker that it talks to answers promptly."""
+        if self.node is None:
+            return False
+        self._send(self.node, {"verb": "evaluate", "ms": round(1000 * PING_SECONDS)}, PING.encode())
+        try:
+            return bool(self._receive(PING_SECONDS, PING_SECONDS))
+        except (BrokerUnavailable, CommandFailed):
+            return False
+
     def send(self, request: Mapping[str, Any], records: bytes | memoryview = b"") -> None:
         """Send a request that needs RabbitMQ's internals. Raises OperationRefused if those are unknown."""
         assert self.node is not None, "connect first"
@@ -226,6 +238,25 @@ class Brokers:
 
     def _lose_all(self, reason: str) -> None:
         self._lost = dict.fromkeys(self._addressed, reason) | self._lost
+
+
+_IDLE = IdleEvaluators[Brokers]()
+atexit.register(_IDLE.close)
+
+
+@contextmanager
+def for_request(session: Session, *, leaves_state: bool = False) -> Iterator[Brokers]:
+    """Yield a connection, and keep it for the command's next request, since starting its VM takes 0.4 s.
+
+    It is closed instead after an error, or if the request `leaves_state` in the brokers' processes, such as a lock.
+    """
+    brokers = _IDLE.take(session.settings) or Brokers(session)
+    with ExitStack() as stack:
+        stack.callback(brokers.close)
+        yield brokers
+        if not leaves_state:
+            stack.pop_all()
+            _IDLE.keep(session.settings, brokers)
 
 
 def _parsed(packet: memoryview) -> tuple[Answer, memoryview]:

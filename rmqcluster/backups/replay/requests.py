@@ -1,13 +1,12 @@
 """Handles the requests about the replay log. This runs where the brokers can be reached."""
 
 from collections.abc import Callable, Mapping
-from contextlib import closing
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from rmqcluster.access.session import Session
-from rmqcluster.backups.reading.connection import Answer, Brokers
+from rmqcluster.backups.reading.connection import Answer, Brokers, for_request
 from rmqcluster.backups.replay import finding
 from rmqcluster.backups.replay.model import LoggedMessages, ReplayQuery
 from rmqcluster.backups.replay.survey import connect_all
@@ -72,5 +71,5 @@ _VERBS: Mapping[str, Callable[[Brokers, Any, "Operator"], Answer]] = {
 
 def answer(session: Session, request: ReplayLogRequest, operator: "Operator") -> Answer:
     """Handle the request, and return its answer."""
-    with closing(Brokers(session)) as brokers:
+    with for_request(session) as brokers:
         return _VERBS[request.verb](brokers, request.argument, operator)

@@ -28,6 +28,7 @@ class ReplaySpan(NamedTuple):
     first_ms: int
     last_ms: int
     loss: str = ""  # its id
+    gaps: Sequence[Sequence[int]] = ()  # from and until when it has brought back nothing
 
     def overlaps(self, other: "ReplaySpan") -> bool:
         """Tell whether both may bring the same message to the same queue."""
@@ -35,7 +36,9 @@ class ReplaySpan(NamedTuple):
             return False
         if self.loss and other.loss:
             return self.loss == other.loss
-        is_same_time = self.first_ms <= other.last_ms and other.first_ms <= self.last_ms
+        first_ms, last_ms = max(self.first_ms, other.first_ms), min(self.last_ms, other.last_ms)
+        is_in_gap = any(from_ms < first_ms and last_ms < until_ms for from_ms, until_ms in (*self.gaps, *other.gaps))
+        is_same_time = first_ms <= last_ms and not is_in_gap
         return is_same_time and not set(self.reasons).isdisjoint(other.reasons)
 
 

@@ -5,7 +5,6 @@ the `Operator` to and from the backup's file, which may be on another host.
 """
 
 from collections.abc import Callable, Mapping
-from contextlib import closing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -13,7 +12,7 @@ from rmqcluster.access.session import Session
 from rmqcluster.backups.model.batches import Omission
 from rmqcluster.backups.model.blob import Blob
 from rmqcluster.backups.model.contents import QueueName
-from rmqcluster.backups.reading.connection import Answer, Brokers
+from rmqcluster.backups.reading.connection import Answer, Brokers, for_request
 from rmqcluster.backups.reading.cut import cut
 from rmqcluster.backups.restoring import message_writing
 
@@ -66,5 +65,5 @@ _VERBS: Mapping[str, Callable[[Brokers, Any, "Operator"], Answer]] = {
 
 def answer(session: Session, request: BackupMessagesRequest, operator: "Operator") -> Answer:
     """Handle the request, and return its answer."""
-    with closing(Brokers(session)) as brokers:
+    with for_request(session, leaves_state=request.verb != "survey") as brokers:
         return _VERBS[request.verb](brokers, request.argument, operator)

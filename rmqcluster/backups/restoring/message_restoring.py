@@ -43,6 +43,7 @@ class RestoreOptions:
     starts_over: bool = False  # An unfinished restore is not continued.
     is_rehearsal: bool = False  # Nothing may move messages, and the cluster does not succeed the backup's.
     takes_over: bool = False  # The cluster replaces the backup's; see `succession.py`.
+    allows_partial: bool = False  # The replay log may lack messages that a member or a point has which is away.
     is_from_log: bool = False  # The replay log has told just which messages are wanted.
 
 

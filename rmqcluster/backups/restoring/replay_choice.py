@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from rmqcluster.backups.deciding import choosing
 from rmqcluster.backups.deciding.choosing import BackupOffer, refusal
@@ -31,6 +32,7 @@ from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefuse
 NAME = "the replay log"
 # A loss is sought so far from its time, and then further, since that time is by another member's clock.
 SEARCHED_MS = (15_000, 900_000)
+GAPS_REMEMBERED = 3  # of each replay, since the record of all has to fit into a global parameter
 _ABANDON = Command("restore --abandon")
 
 
@@ -47,9 +49,12 @@ def for_replay(site: BackupSite, query: ReplayQuery, options: RestoreOptions, wo
     if found.first_ms is None or found.last_ms is None:
         raise refusal("\n".join([f"the replay log has no such message of {subject}", *notes]))
     reasons = [reason for reason in query.reasons if found.counts.get(reason)]
-    span = ReplaySpan(found.vhost, query.name, options.into or query.name, reasons, found.first_ms, found.last_ms)
+    queues = (found.vhost, query.name, options.into or query.name)
+    span = ReplaySpan(*queues, reasons, found.first_ms, found.last_ms, gaps=found.gaps[:GAPS_REMEMBERED])
     if not (earlier or options.starts_over):
         _refuse_repetition(span, unfinished.ended(running))
+    if not earlier:
+        _require_all_sources(query, found, (), options)
     _require_same(earlier, selection)
     _require_queue(running, running, found.vhost, query.name, options.into)
     first, last = (in_both_zones(reports.moment(time_ms)) for time_ms in (found.first_ms, found.last_ms))
@@ -74,12 +79,29 @@ def _refuse_repetition(span: ReplaySpan, ended: Sequence[ReplaySpan]) -> None:
         )
 
 
+def _require_all_sources(query: ReplayQuery, found: Found, unread: Sequence[str], options: RestoreOptions) -> None:
+    """Refuse to bring back only a part, if the rest may be where it cannot be read now. It could not be added later.
+
+    `unread` says why restore points could not be read.
+    """
+    if (found.gaps or found.out_of_reach) and (found.absent or unread) and not options.allows_partial:
+        lines = [*reports.lacks(query, found), *(f"restore points may have more, but {why}" for why in unread)]
+        advice = "Type this again once those can be read. To do without what only they have, add: --partial"
+        raise refusal("\n".join([f"this would bring back only {quantity(found.messages, 'message')}:", *lines, advice]))
+
+
+class _Saving(NamedTuple):
+    points: dict[ListedPoint, SavedQueue]  # the cluster's sound ones that have all of a queue, the oldest first
+    unread: Sequence[str]  # why others could not be read
+
+
 def for_loss(
-    site: BackupSite, options: RestoreOptions, points: Callable[[], PointList], say: Say
+    site: BackupSite, options: RestoreOptions, at: datetime | None, points: Callable[[], PointList], say: Say
 ) -> RestoreSource | None:
     """Find just the messages that the chosen queue's loss has removed, or return None if the replay log cannot tell.
 
-    Those that were in the queue at the last restore point before the loss come from that. Raises OperationRefused.
+    Those that were in the queue at the last restore point before the loss come from that. With `at`, only a loss of
+    that second counts. Raises OperationRefused.
     """
     choice = options.choice
     try:
@@ -90,15 +112,18 @@ def for_loss(
         return None
     losses = LossRecord.from_json({"losses": rows, "since": None}).losses
     losses = tuple(loss for loss in losses if choice.vhost in (None, loss.vhost) and not loss.is_classic)
-    running, words = site.contents(), with_names("restore", queue=choice.names[0], **_into(options))
+    chosen = [loss for loss in losses if at is None or int(loss.at) == at.timestamp()]
+    if at is not None and not chosen:
+        return None
+    running, words = site.contents(), with_names("restore", queue=choice.names[0], **_other_words(options, at))
     earlier = None if options.starts_over else _unfinished(running, choice.names[0], choice.vhost, words)
     if earlier is not None:
-        return _continued(site, running, earlier, _saving(points, running, options))
+        return _continued(site, running, earlier, _saving(points, running, options).points)
     is_begun_from_point = restore_mark.subject(choice, options.into) in needed_stamps(running)
-    if len({loss.vhost for loss in losses}) != 1 or (is_begun_from_point and not options.starts_over):
+    if len({loss.vhost for loss in chosen}) != 1 or (is_begun_from_point and not options.starts_over):
         return None
     try:
-        return _undoing(site, running, losses, _saving(points, running, options), options, words)
+        return _undoing(site, running, losses, chosen, _saving(points, running, options), options, words)
     except _Unknown as error:
         say(f"note: the replay log cannot tell which messages were lost, so they come from a restore point: {error}")
         return None
@@ -112,17 +137,19 @@ def _undoing(
     site: BackupSite,
     running: Inventory,
     losses: Sequence[PlacedLoss],
-    saving: dict[ListedPoint, SavedQueue],
+    chosen: Sequence[PlacedLoss],
+    saving: _Saving,
     options: RestoreOptions,
     words: str,
 ) -> RestoreSource:
-    witnesses = {loss: _witness(loss, saving) for loss in losses}
+    witnesses = {loss: _witness(loss, saving.points) for loss in losses}
     undone = _undone(running, witnesses, options.into)
-    loss, others = choosing.largest_of_incident(losses, undone)
+    loss, others = choosing.largest_of_incident(chosen, undone)
     if loss in undone and not (options.adds or options.starts_over):
         raise refusal(f"{_what_happened(loss)}. Those have been restored before. To have them twice, add: --add")
     listed = witnesses[loss]
-    query, found = _sought(site, loss, (listed and saving[listed].listed_at) or 0)
+    query, found = _sought(site, loss, (listed and saving.points[listed].listed_at) or 0)
+    _require_all_sources(query, replace(found, gaps=()), saving.unread, options)
     point = listed.repository.point(listed.summary.number) if listed else None
     selection = ReplaySelection(site, running, query, found, point=point)
     queue = (loss.vhost, loss.queue)
@@ -161,16 +188,16 @@ def _source(
     return RestoreSource(NAME, selection, tuple(lines), fields, offer, asks=True, mark=mark)
 
 
-def _saving(
-    points: Callable[[], PointList], running: Inventory, options: RestoreOptions
-) -> dict[ListedPoint, SavedQueue]:
-    """Return this cluster's sound points that have all of the chosen queue, the oldest first."""
+def _saving(points: Callable[[], PointList], running: Inventory, options: RestoreOptions) -> _Saving:
     try:
         found = points().queues(options.choice, needs_vhost=False)
-    except RmqclusterError:
-        return {}
+    except WrongArgument:  # No point has the queue.
+        return _Saving({}, points().problems)
+    except RmqclusterError as error:
+        return _Saving({}, [str(error)])
     own = {point: saved for point, saved in found.items() if point.cluster_id in running.own_ids}
-    return {point: saved[0] for point, saved in own.items() if len(saved) == 1 and _is_whole(point, saved[0])}
+    whole = {point: saved[0] for point, saved in own.items() if len(saved) == 1 and _is_whole(point, saved[0])}
+    return _Saving(whole, points().problems)
 
 
 def _is_whole(point: ListedPoint, saved: SavedQueue) -> bool:
@@ -260,8 +287,9 @@ def _require_queue(running: Inventory, saved: Inventory, vhost: str, name: str, 
         raise refusal(f"{printable(name)} does not exist. Declare it, or get a plain quorum queue by adding: {option}")
 
 
-def _into(options: RestoreOptions) -> dict[str, str]:
-    return {} if options.into is None else {"into": options.into}
+def _other_words(options: RestoreOptions, at: datetime | None) -> dict[str, str]:
+    values = {"at": at and at.isoformat(), "into": options.into}
+    return {name: value for name, value in values.items() if value}
 
 
 def _what_happened(loss: PlacedLoss) -> str:

@@ -7,8 +7,8 @@ import atexit
 import base64
 import struct
 import threading
-from collections.abc import Hashable
-from typing import Any
+from collections.abc import Callable, Hashable
+from typing import Any, Generic, Protocol, TypeVar
 
 from rmqcluster.base.strict_json import parse_json
 from rmqcluster.broker.erlang import called, function
@@ -22,7 +22,7 @@ IDLE_SECONDS = 3.0
 IDLE_MAX = 3
 PING_SECONDS = 0.5
 _SERVE = f"{called(function('node/serve_expressions'), 'Relay', EVALUATE_TEXT)}.".encode()
-_PING = 'base64:encode("true").'
+PING = 'base64:encode("true").'
 _TIMEOUT = struct.Struct(">I")
 
 
@@ -64,18 +64,28 @@ class Evaluator:
     def answers(self) -> bool:
         """Tell whether the broker answers promptly."""
         try:
-            return self.value_of(_PING, PING_SECONDS) is True
+            return self.value_of(PING, PING_SECONDS) is True
         except CommandFailed:
             return False
 
 
-class IdleEvaluators:
+class _Evaluating(Protocol):
+    @property
+    def close(self) -> Callable[[], object]: ...
+
+    def answers(self) -> bool: ...
+
+
+E = TypeVar("E", bound=_Evaluating)
+
+
+class IdleEvaluators(Generic[E]):
     """Evaluators between two expressions. Each is closed after IDLE_SECONDS. Any thread may use this."""
 
     def __init__(self) -> None:
-        self._idle: dict[Evaluator, tuple[Hashable, threading.Timer]] = {}
+        self._idle: dict[E, tuple[Hashable, threading.Timer]] = {}
 
-    def keep(self, key: Hashable, evaluator: Evaluator) -> None:
+    def keep(self, key: Hashable, evaluator: E) -> None:
         """Keep it under `key`, or close it if IDLE_MAX others are kept."""
         timer = threading.Timer(IDLE_SECONDS, self._close, [evaluator])
         timer.daemon = True
@@ -84,7 +94,7 @@ class IdleEvaluators:
         if len(self._idle) > IDLE_MAX:
             self._close(evaluator)
 
-    def take(self, key: Hashable) -> Evaluator | None:
+    def take(self, key: Hashable) -> E | None:
         """Return one that was kept under `key`, and whose broker has just answered.
 
         Without that check, an expression would wait out its timeout for a host that has died in the meantime, and
@@ -101,16 +111,16 @@ class IdleEvaluators:
         for evaluator in self._idle.copy():
             self._close(evaluator)
 
-    def _close(self, evaluator: Evaluator) -> None:
+    def _close(self, evaluator: E) -> None:
         if self._remove(evaluator):
             evaluator.close()
 
-    def _remove(self, evaluator: Evaluator) -> bool:
+    def _remove(self, evaluator: E) -> bool:
         """Stop keeping it. Return False if another thread was first."""
         if (entry := self._idle.pop(evaluator, None)) is not None:
             entry[1].cancel()
         return entry is not None
 
 
-IDLE = IdleEvaluators()
+IDLE = IdleEvaluators[Evaluator]()
 atexit.register(IDLE.close)

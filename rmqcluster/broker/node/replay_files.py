@@ -3,6 +3,7 @@
 replay/CLUSTER/NUMBER.wal               a second name of one of RabbitMQ's write-ahead logs
 replay/CLUSTER/NUMBER-TIME.checkpoints  a round of checkpoints, which the broker writes
 replay/CLUSTER/held-KEY/                further names of the files that an unfinished replay needs
+replay/CLUSTER/clock                    empty; its time of change is that by which the others expire
 
 RabbitMQ never looks there, so nothing in it can change a boot.
 """
@@ -17,6 +18,7 @@ from rmqcluster.broker.node import raft_files
 from rmqcluster.cluster.core.replay_log import FileName, KeptFile
 
 DIRECTORY = "replay"
+CLOCK = "clock"
 
 
 class ReplayFiles:
@@ -62,9 +64,22 @@ class ReplayFiles:
         found = _with_status(self.directory.glob("held-*/*"))
         return sum(status.st_size for _, status in found if status.st_nlink == 1)
 
-    def remove_other_clusters(self) -> None:
+    def clock(self) -> float | None:
+        return next((status.st_mtime for _, status in _with_status(iter([self.directory / CLOCK]))), None)
+
+    def set_clock(self, moment: float) -> None:
+        (self.directory / CLOCK).touch()
+        os.utime(self.directory / CLOCK, (moment, moment))
+
+    def settle_other_clusters(self) -> None:
+        """Delete the files of any other cluster id, unless RabbitMQ goes on with their log, as after `recover`."""
         for name in {*raft_files.names_in(self.directory.parent)} - {self.directory.name}:
-            delete(self.directory.parent / name)
+            other = self.directory.parent / name
+            inodes = {status.st_ino for _, status in _with_status(other.glob("*.wal"))}
+            if not self.directory.exists() and any(status.st_ino in inodes for status in self.logs_in_use().values()):
+                other.rename(self.directory)
+            else:
+                delete(other)
 
     def _kept(self) -> dict[FileName, os.stat_result]:
         found = _with_status(self.directory / name for name in raft_files.names_in(self.directory))

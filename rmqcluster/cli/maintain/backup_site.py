@@ -29,6 +29,11 @@ QUEUES = click.option(
     "--queue", "queues", multiple=True, metavar="NAME", help="Only the messages of this queue. May be repeated."
 )
 VHOST = click.option("--vhost", metavar="NAME", help="Only the messages of this virtual host.")
+PARTIAL = click.option(
+    "--partial",
+    is_flag=True,
+    help="Take what the replay log shows, although a member or restore points that may have more cannot be read.",
+)
 KEY = click.option(
     "--key",
     "key_file",

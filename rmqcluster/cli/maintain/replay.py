@@ -10,12 +10,13 @@ from rmqcluster.backups.restoring import replay_choice
 from rmqcluster.backups.restoring.message_restoring import RestoreOptions
 from rmqcluster.backups.restoring.restore_plan import MESSAGES
 from rmqcluster.base.commands import with_names
-from rmqcluster.base.moments import in_both_zones, parse_moment
+from rmqcluster.base.moments import parse_moment
 from rmqcluster.base.text import listed, printable
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.deployment import AnyDeployment
-from rmqcluster.cli.maintain.backup_site import site_of
+from rmqcluster.cli.maintain.backup_site import PARTIAL, site_of
 from rmqcluster.cli.maintain.restore import run_restore
+from rmqcluster.cli.messages.choosing import check_period
 from rmqcluster.cli.runner import Printout, Question, RunOptions, confirm, recorded, render, run_options
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import ended_in_order, waiting_for, warn
@@ -38,6 +39,7 @@ ERASING = "This erases the replay log on every member, so nothing that has been 
 )
 @click.option("--into", metavar="NAME", help="Put the messages into this queue. It is declared if missing.")
 @click.option("--start-over", is_flag=True, help="Replay all messages, although some or all have been replayed.")
+@PARTIAL
 @click.option("--erase", is_flag=True, help="Erase the replay log of all queues instead.")
 @json_option
 @deployment_options()
@@ -51,6 +53,7 @@ def replay(
     reasons: tuple[str, ...],
     into: str | None,
     start_over: bool,
+    partial: bool,
     erase: bool,
     options: RunOptions,
 ) -> int:
@@ -62,14 +65,15 @@ def replay(
     typed = {"vhost": vhost, "since": since, "until": until, "into": into}
     given = {name: value for name, value in typed.items() if value is not None}
     if erase:
-        if given or queue is not None or reasons or start_over:
+        if given or queue is not None or reasons or start_over or partial:
             raise click.UsageError("--erase is for all queues and times, so it takes no QUEUE and no choice")
         return _erase(deployment, options)
     if queue is None or since is None:
         raise click.UsageError("give a QUEUE and --since")
     query = ReplayQuery(queue, vhost, *_window_ms(since, until), tuple(dict.fromkeys(reasons)) or CONSUMED)
     words = with_names(" ".join(["replay", *(f"--reason {reason}" for reason in sorted({*reasons}))]), queue, **given)
-    restoring = RestoreOptions(QueueChoice((queue,), vhost), into, adds=True, starts_over=start_over)
+    choice = QueueChoice((queue,), vhost)
+    restoring = RestoreOptions(choice, into, adds=True, starts_over=start_over, allows_partial=partial)
     site = site_of(deployment)
     with ended_in_order():
         with waiting_for("the replay log", warn):
@@ -80,12 +84,8 @@ def replay(
 def _window_ms(since: str, until: str | None) -> tuple[int, int]:
     now = datetime.now(UTC)
     first, end = parse_moment(since, now), None if until is None else parse_moment(until, now)
-    if end is None:
-        return round(1000 * first.timestamp()), FOREVER_MS
-    if first >= end:
-        times = f"it is {in_both_zones(first)}, and --until is {in_both_zones(end)}"
-        raise click.UsageError(f"--since has to be the earlier one, but {times}")
-    return round(1000 * first.timestamp()), round(1000 * end.timestamp())
+    check_period(first, end, lambda _: None)
+    return round(1000 * first.timestamp()), round(1000 * end.timestamp()) if end else FOREVER_MS
 
 
 def _erase(deployment: AnyDeployment, options: RunOptions) -> int:

@@ -28,7 +28,7 @@ from rmqcluster.backups.restoring.sources import RestoreSource
 from rmqcluster.base.commands import Command, with_names
 from rmqcluster.cli.deployment import AnyDeployment
 from rmqcluster.cli.maintain import restore_progress
-from rmqcluster.cli.maintain.backup_site import FROM, KEY, QUEUES, VHOST, site_of
+from rmqcluster.cli.maintain.backup_site import FROM, KEY, PARTIAL, QUEUES, VHOST, site_of
 from rmqcluster.cli.maintain.rehearsal import run_rehearsal
 from rmqcluster.cli.maintain.wanted_backup import WantedBackup
 from rmqcluster.cli.runner import Question, RunOptions, confirm, recorded
@@ -65,6 +65,7 @@ A_COPY = (
 @click.option("--into", metavar="NAME", help="Put the messages of --queue into this queue. It is declared if missing.")
 @click.option("--add", is_flag=True, help="Restore messages also to queues that have some, behind those.")
 @click.option("--start-over", is_flag=True, help="Restore all messages, instead of continuing an interrupted restore.")
+@PARTIAL
 @click.option("--abandon", is_flag=True, help="Give up an unfinished restore, which holds up restore points.")
 @click.option(
     "--take-over",
@@ -92,6 +93,7 @@ def restore(
     into: str | None = None,
     add: bool = False,
     start_over: bool = False,
+    partial: bool = False,
     abandon: bool = False,
     key_file: Path | None = None,
     address: str | None = None,
@@ -109,7 +111,7 @@ def restore(
     values = {"into": into, "from": address, "key": key_file, "hosts": hosts}
     flags = {"add": add, "take-over": take_over, "skip-refused": skip_refused, "plan": plan, "json": as_json}
     choice = QueueChoice(queues, vhost, _words(values, flags))
-    options = RestoreOptions(choice, into, add, start_over, takes_over=take_over)
+    options = RestoreOptions(choice, into, add, start_over, takes_over=take_over, allows_partial=partial)
     wanted = WantedBackup(file, at, address, key_file, hosts, rehearse)
     run = RunOptions(plan, yes, as_json)
     if abandon:

@@ -71,7 +71,7 @@ class WantedBackup:
                 source = point_choice.for_rehearsal(points(), time)
             elif choice.is_everything:
                 source = point_choice.whole(points(), time, only, choice.as_typed, None if options.takes_over else site)
-            elif exact := self._exactly(site, options, points):
+            elif exact := self._exactly(site, options, time, points):
                 yield FoundBackup(exact, keys, has_own_key)
                 return
             else:
@@ -79,9 +79,9 @@ class WantedBackup:
             yield FoundBackup(source, keys, has_own_key, points())
 
     def _exactly(
-        self, site: BackupSite, options: RestoreOptions, points: Callable[[], PointList]
+        self, site: BackupSite, options: RestoreOptions, time: WantedTime | None, points: Callable[[], PointList]
     ) -> RestoreSource | None:
         """Ask the replay log, unless the operator has chosen the backup, or several queues."""
-        if (self.at, self.address) != (None, None) or len(set(options.choice.names)) != 1:
+        if self.address is not None or (time and not time.has_seconds) or len(set(options.choice.names)) != 1:
             return None
-        return replay_choice.for_loss(site, options, points, warn)
+        return replay_choice.for_loss(site, options, time and time.moment, points, warn)

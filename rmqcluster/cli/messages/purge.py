@@ -3,11 +3,13 @@
 from collections.abc import Callable, Collection
 from contextlib import nullcontext
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import cache
 from itertools import count
 
 import click
 
+from rmqcluster.backups.reading.brokers import BackupRequest
 from rmqcluster.base.amounts import quantity
 from rmqcluster.base.commands import Command
 from rmqcluster.base.retry import changes
@@ -16,7 +18,7 @@ from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.runner import Printout, Question, RunOptions, confirm, recorded, render, run_options
 from rmqcluster.cli.session import json_option, target_options
 from rmqcluster.cli.terminal import ended_in_order, say, warn
-from rmqcluster.errors import ConfigurationError, ExitCode
+from rmqcluster.errors import ConfigurationError, ExitCode, RmqclusterError
 from rmqcluster.operate.messages.files import LocalOperator
 from rmqcluster.operate.purge_point import PurgePointRequest, without_point
 from rmqcluster.operate.targets.base import ClusterTarget
@@ -70,7 +72,7 @@ def purge(
     document = {"outcome": outcome, "queues": answer["queues"], "point": saved["point"], "warnings": saved["warnings"]}
     render(Printout(answer["text"], document, code), options)
     if saved["point"] is not None:
-        _say_how_to_undo([entry for entry in answer["queues"] if entry["outcome"] == PURGED])
+        _say_how_to_undo(target, [entry for entry in answer["queues"] if entry["outcome"] == PURGED])
     return int(code)
 
 
@@ -91,10 +93,21 @@ def _saved(target: ClusterTarget, request: PurgePointRequest | None, said: Colle
     return answer
 
 
-def _say_how_to_undo(purged: list[Entry]) -> None:
+def _say_how_to_undo(target: ClusterTarget, purged: list[Entry]) -> None:
     if purged:
-        command = Command.naming("restore", queue=purged[0]["name"], vhost=purged[0]["vhost"])
+        queue = {"queue": purged[0]["name"], "vhost": purged[0]["vhost"]}
+        command = Command.naming("restore", **queue, **_time_among_others(target, **queue))
         warn(f"to undo the purge{' of the first queue' if len(purged) > 1 else ''}, type:  {command}")
+
+
+def _time_among_others(target: ClusterTarget, queue: str, vhost: str) -> dict[str, str]:
+    """Return the `at` of the queue's last loss if it has had others, of which `restore` would take the largest."""
+    try:
+        rows = target.ask(BackupRequest("losses", None))["answer"]["losses"]
+    except RmqclusterError:
+        return {}
+    times = [row["at"] for row in rows or () if (row["vhost"], row["queue"]) == (vhost, queue)]
+    return {"at": f"{datetime.fromtimestamp(times[-1], UTC):%Y-%m-%dT%H:%M:%SZ}"} if len(times) > 1 else {}
 
 
 def _waiting() -> Callable[[int], None]:

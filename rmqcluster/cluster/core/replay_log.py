@@ -6,7 +6,7 @@ logs can be applied again.
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple, Self
@@ -16,6 +16,7 @@ VOLUME_SHARE = 0.1
 ROUND_SECONDS = 3600  # While the logs grow at all, a round is made at least this often.
 ROUND_BYTES = 32 * 2**20  # Otherwise one is made when they have grown by this much,
 COST_FACTOR = 20  # and by so many times the bytes that the last round has cost.
+CATCH_UP_PACE = 1.1
 _NAME = re.compile(r"(?P<number>[0-9]{10})(?:\.wal|-(?P<ms>[0-9]{13})\.checkpoints)")
 
 
@@ -52,6 +53,16 @@ class KeptFile(NamedTuple):
 
 def own_bytes(files: Sequence[KeptFile]) -> int:
     return sum(file.size_bytes for file in files if not file.is_in_use)
+
+
+def expiry_time(last: float, seconds: float, now: float, times: Collection[float], kept_seconds: float) -> float:
+    """Return the time by which files expire, which was `last` so many `seconds` ago.
+
+    It follows the host's clock, which says `now`, but hardly faster than time passes. So a clock that jumps ahead
+    deletes nothing. Only if none of the files' `times` is left to expire does it skip to the next of those.
+    """
+    moment = last + CATCH_UP_PACE * seconds
+    return min(now, max(moment, min((each for each in times if each > moment - kept_seconds), default=now)))
 
 
 def surplus(files: Sequence[KeptFile], oldest_at: float, room_bytes: int) -> list[KeptFile]:

@@ -155,7 +155,8 @@ def _replay_log(picture: Picture) -> tuple[int | None, str]:
     states = {node: said.replay_log for node, said in sorted(announcements.items()) if said.replay_log}
     if not states:
         return None, ""
-    reach_seconds = sorted(state.reach_seconds or 0 for state in states.values())[(len(states) - 1) // 2]
+    reaches = [state.reach_seconds or 0 for state in states.values()] + [0] * (picture.total - len(states))
+    reach_seconds = sorted(reaches)[(len(reaches) - 1) // 2]
     troubles = "".join(f", but not on {node} ({state.trouble})" for node, state in states.items() if state.trouble)
     return reach_seconds, f"; the replay log reaches back {duration(reach_seconds)}{troubles}"
 

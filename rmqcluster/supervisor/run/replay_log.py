@@ -24,7 +24,7 @@ from rmqcluster.broker.node.replay_checkpoints import CheckpointWriter
 from rmqcluster.broker.node.replay_files import ReplayFiles
 from rmqcluster.cluster.core import replay_log
 from rmqcluster.cluster.core.model import BrokerPhase, Observation
-from rmqcluster.cluster.core.replay_log import FileName, ReplayLogState
+from rmqcluster.cluster.core.replay_log import FileName, KeptFile, ReplayLogState
 from rmqcluster.cluster.core.versions import REPLAY_LOG
 from rmqcluster.errors import BrokerUnavailable, CommandFailed
 
@@ -50,6 +50,7 @@ class ReplayLogKeeper:
         self._events: int | None = None
         self._reviewed_logs: set[tuple[Path, int]] = set()
         self._reviewed_at = -math.inf
+        self._ticked_at = time.monotonic()
 
     def step(self) -> float:
         o = self._observed()
@@ -70,6 +71,7 @@ class ReplayLogKeeper:
     def _look(self, files: ReplayFiles, *, is_linking: bool) -> None:
         logs = {(path, status.st_ino) for path, status in files.logs_in_use().items()}
         is_due = logs != self._reviewed_logs or time.monotonic() - self._reviewed_at >= REVIEW_SECONDS
+        files.settle_other_clusters()
         if is_due or self._spare_bytes() < 0:
             try:
                 if is_linking:
@@ -86,16 +88,16 @@ class ReplayLogKeeper:
 
     def _review(self, files: ReplayFiles, *, is_linking: bool) -> None:
         """Delete what has expired or does not fit. A hold gives way only once nothing else is left."""
-        files.remove_other_clusters()
         now, kept, spare_bytes = datetime.now(UTC).timestamp(), files.files(), self._spare_bytes()
         share_bytes = shutil.disk_usage(self._volume.state_dir).total * replay_log.VOLUME_SHARE
         room_bytes = min(share_bytes / self._settings.members_per_host, replay_log.own_bytes(kept) + spare_bytes)
-        oldest_at = now - 3600 * (self._settings.replay_hours or 0)
-        going = replay_log.surplus(kept, oldest_at, int(room_bytes))
+        kept_seconds = 3600 * (self._settings.replay_hours or 0)
+        expiry_time = self._expiry_time(files, kept, now, kept_seconds)
+        going = replay_log.surplus(kept, expiry_time - kept_seconds, int(room_bytes))
         for file in going:
             files.remove(file)
         for directory, status in files.holds().items():
-            if (room_bytes < 0 and not going) or now - status.st_mtime > HOLD_SECONDS:
+            if (room_bytes < 0 and not going) or expiry_time - status.st_mtime > HOLD_SECONDS:
                 delete(directory)
         kept = files.files()
         self.is_short = room_bytes < 0
@@ -103,6 +105,15 @@ class ReplayLogKeeper:
         size_bytes = replay_log.own_bytes(kept) + files.held_bytes()
         self.state = ReplayLogState(replay_log.reach_seconds(kept, now), size_bytes, trouble) if is_linking else None
         self.files = files if is_linking else None
+
+    def _expiry_time(self, files: ReplayFiles, kept: list[KeptFile], now: float, kept_seconds: float) -> float:
+        times = [*(file.changed_at for file in kept), *(status.st_mtime for status in files.holds().values())]
+        longest_seconds = max(kept_seconds + replay_log.ROUND_SECONDS, HOLD_SECONDS)
+        ticked_at, self._ticked_at = self._ticked_at, time.monotonic()
+        moment = replay_log.expiry_time(files.clock() or now, self._ticked_at - ticked_at, now, times, longest_seconds)
+        with suppress(OSError):  # The disk may be full, and then needs this review most.
+            files.set_clock(moment)
+        return moment
 
     def _await_new_log(self) -> None:
         """Wait until RabbitMQ begins a log, or until the next look. Under load, a log may last less than that."""
@@ -134,7 +145,7 @@ class CheckpointWatch:
         self._writer = writer
         self._observed = observed
         self._boot: float | None = None  # that of the broker into which the code was loaded
-        self._announced_bytes: int | None = None
+        self._announced: tuple[Path, int] | None = None
         self._round: _Round | None = None
         self._sizes: dict[int, int] = {}  # of RabbitMQ's logs at the last look, by inode
         self._is_lacking = False
@@ -154,10 +165,10 @@ class CheckpointWatch:
         try:
             if self._boot != o.broker.since:
                 self._writer.load()
-                self._boot, self._announced_bytes, self._round = o.broker.since, None, None
-            if self._announced_bytes != state.size_bytes:
+                self._boot, self._announced, self._round = o.broker.since, None, None
+            if self._announced != (files.directory, state.size_bytes):
                 self._keeper.alarm_bytes = self._writer.announce(files.directory, state.size_bytes)
-                self._announced_bytes = state.size_bytes
+                self._announced = (files.directory, state.size_bytes)
             if not self._keeper.is_short:
                 self._save(files)
         except (CommandFailed, BrokerUnavailable, OSError) as error:
@@ -176,7 +187,8 @@ class CheckpointWatch:
             last.grown_bytes += grown_bytes
             if not replay_log.is_round_due(last.grown_bytes * last.pace, last.cost_bytes, now - last.began_at):
                 if grown_bytes or self._is_lacking:
-                    self._is_lacking = self._writer.save(last.path, is_round=False).is_lacking
+                    cost_bytes, self._is_lacking = self._writer.save(last.path, is_round=False)
+                    last.cost_bytes += cost_bytes
                 return
         if kept := files.files():
             path = files.directory / str(FileName(kept[-1].name.number, round(1000 * datetime.now(UTC).timestamp())))

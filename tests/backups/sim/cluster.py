@@ -144,8 +144,6 @@ class Cluster:
             return [1000 * (self._true_seconds() - self._started_at)]
         if expression == purge_detector.TIME:
             return int(1000 * self.clock())
-        if expression == purge_detector.TIME:
-            return int(1000 * self.clock())
         assert "rmqcluster_purges" in expression
         return [[row for due, row in self._reports if due <= self._true_seconds()]]
 

@@ -227,3 +227,4 @@ def test_the_replay_log_reaches_as_far_back_as_on_a_majority_and_a_member_withou
     assert f"the replay log reaches back 1h00m, but not on {node} (its disk has no room)" in status_text(reading)
     assert "rmqcluster_replay_log_reach_seconds 3600.0" in metrics_text(reading, None, 0.0).splitlines()
     assert "replay log" not in status_text(report(record()))
+    assert report(record(), replay_logs=(logs[0], None, None)).backups.replay_reach_seconds == 0

@@ -1,5 +1,7 @@
 """A purge and a deletion on real brokers, undone from restore points and from a directory of encrypted backups."""
 
+from contextlib import contextmanager
+
 import pika
 import pytest
 
@@ -107,7 +109,7 @@ def test_our_own_purge_loses_nothing_that_came_after_the_last_regular_point(demo
 
     output = demo.run("--demo", "purge", "orders", "--yes")
 
-    assert ("was made first" in output, "restore --queue orders --vhost /" in output) == (True, True)
+    assert ("was made first" in output, "restore --queue orders --vhost /fog --at " in output) == (True, True)
     assert consume_all(demo) == []
     assert "may have been consumed" not in demo.run(*UNDO)
     assert consume_all(demo) == ORDERS + NEW
@@ -149,6 +151,9 @@ def test_with_the_replay_log_just_what_was_purged_comes_back_also_if_that_is_old
         channel.queue_purge("backlog")
         holder.basic_ack(held.delivery_tag)
         undo = ("--demo", "restore", "--queue", "backlog", "--yes")
+        key = demo.directory / "backup-points.key"
+        with moved_away(key), moved_away(key.with_name("backup.key")):
+            assert "would bring back only 50 messages" in demo.run(*undo, code=1)
         with demo.killed_when(lambda _: channel.queue_declare("backlog", passive=True).method.message_count, *undo):
             pass
 
@@ -158,6 +163,13 @@ def test_with_the_replay_log_just_what_was_purged_comes_back_also_if_that_is_old
     assert "restored before" in demo.run(*undo, code=1)
     with demo.connection(1) as connection:
         assert [body for _, body in taken(connection.channel(), "backlog")] == old[101:] + later
+
+
+@contextmanager
+def moved_away(path):
+    hidden = path.rename(path.with_suffix(".away"))
+    yield
+    hidden.rename(path)
 
 
 def fill(channel, bodies):

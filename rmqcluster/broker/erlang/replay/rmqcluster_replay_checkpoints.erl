@@ -7,6 +7,9 @@
 -export([announce/2, save/2, present/1, heads/2, state/2]).
 
 answer_ms() -> 1000.
+%% A replica goes on copying after a timeout, so asking it again would only add to its work.
+copy_ms() -> 100000.
+remembered_bytes_max() -> 4096.
 %% Copying a longer queue's state would hold up its leader, and so its clients. Two followers have it instead.
 leader_messages_max() -> 50000.
 table() -> 'rmqcluster_checkpoints'.
@@ -31,7 +34,7 @@ save(Path, IsRound) ->
     #{bytes => iolist_size(Records) + lists:sum([Copied || {Copied, _} <- Found]),
         is_lacking => lists:member(lacking, Found)}.
 
-%% The table has each replica's last record, which a round repeats while the replica has applied nothing.
+%% The table has each replica's last record if that is small. A round repeats it while the replica has applied nothing.
 create_table() ->
     Owner = spawn(fun() -> group_leader(whereis(init), self()), timer:sleep(infinity) end),
     ets:give_away(ets:new(table(), [named_table, public]), Owner, none).
@@ -52,11 +55,14 @@ records({UId, Name, Role}, Known) ->
 fresh(UId, Name, IsNew) ->
     case present(Name) of
         #{replica := UId} = Head ->
-            {Place, State} = rmqcluster_ra:inside(Name, answer_ms(), fun(Role, Server, _) ->
+            {Place, State} = rmqcluster_ra:inside(Name, copy_ms(), fun(Role, Server, _) ->
                 {place(Server), copy(Role, Server, length(map_get(replicas, Head)))}
             end),
             Record = record(maps:merge(Head, Place), State),
-            ets:insert(table(), {UId, map_get(index, Place), Record}),
+            ets:insert(table(), case byte_size(Record) =< remembered_bytes_max() of
+                true -> {UId, map_get(index, Place), Record};
+                false -> {UId, none, <<>>}
+            end),
             {byte_size(State), [[initial(Head, rmqcluster_ra:creation(UId)) || IsNew], Record]};
         none ->
             ets:insert(table(), {UId, none, <<>>}),
