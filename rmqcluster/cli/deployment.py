@@ -11,6 +11,7 @@ from typing import Any, Generic, TypeVar
 import click
 from click.core import ParameterSource
 
+from rmqcluster.backups.model.backup import Backup
 from rmqcluster.backups.reading.database import TaskDatabase
 from rmqcluster.base.commands import DemoCommand
 from rmqcluster.cli.app_environment import AppEnvironment
@@ -19,6 +20,7 @@ from rmqcluster.cli.named_cluster import running_command
 from rmqcluster.cli.rollout import AppOptions, PlanOptions
 from rmqcluster.cli.runner import RunOptions
 from rmqcluster.cli.validate import CheckResult
+from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
 from rmqcluster.destinations.destination import BackupDestination
 from rmqcluster.destinations.storage import ReadableStorage
@@ -114,6 +116,10 @@ class ClusterDeployment(ABC, Generic[Target]):
 
     def up(self, options: PlanOptions, shape: Mapping[str, Any]) -> int:
         """Start the cluster, or roll out what has changed. `shape` has the values of options such as `--nodes`."""
+        raise self.refusal()
+
+    def found_standby(self, backup: Backup, saved: ClusterFiles, keys: BackupKeys, options: RunOptions) -> None:
+        """Create this cluster as the standby of a backup's. A stack and hosts get theirs from the saved directory."""
         raise self.refusal()
 
     def scale(self, size: str, options: PlanOptions) -> int:

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from rmqcluster.base.config.parse import duration
+from rmqcluster.base.moments import in_both_zones
 from rmqcluster.base.text import printable
 from rmqcluster.errors import WrongArgument
 
@@ -63,3 +64,10 @@ def point_in_time(given: str, now: Callable[[], datetime]) -> datetime:
         f'"{printable(given, 80)}" is not a time; give one like 2026-12-24T18:30 (UTC) or 2026-12-24T18:30+01:00, '
         "or one from now like +60, +5m or +1h30m"
     )
+
+
+def check_order(since: datetime | None, until: datetime | None) -> None:
+    """Raise UsageError unless `--since` is before `--until`."""
+    if since and until and since >= until:
+        times = f"it is {in_both_zones(since)}, and --until is {in_both_zones(until)}"
+        raise click.UsageError(f"--since has to be the earlier one, but {times}")

@@ -54,7 +54,6 @@ class PlanOptions:
     reuse_secrets: bool = False  # deploy even secrets that an earlier rotation has replaced
     reclaim_volumes: bool = False  # take over volumes that were deployed with another .env
     abandon_database: bool = False  # start PostgreSQL without the data of a lost host
-    holds_back_applications: bool = False  # deploy a stack without the user's own services
 
     @property
     def shows_offers(self) -> bool:

@@ -43,17 +43,25 @@ def continues(inventory: Inventory, cluster_ids: Collection[str]) -> bool:
 
 
 def obstacle(
-    inventory: Inventory, points: Sequence[PointSummary], *, is_local: bool, used_token: str, founder: str = ""
+    inventory: Inventory,
+    points: Sequence[PointSummary],
+    *,
+    is_local: bool,
+    used_token: str,
+    founder: str = "",
+    holder: str | None = None,
 ) -> Obstacle | None:
     """Return why this cluster must neither add to these points nor expire them, or None if it may.
 
-    Where no point can be read, the cluster with the id `founder` counts as the writer.
+    Where no point can be read, the cluster with the id `founder` counts as the writer. Where sites have written
+    terms, their `holder` does; see `terms.py`.
     """
     if not inventory.cluster_id:
         return Obstacle(ObstacleKind.BLANK)
     if is_unfinished(inventory):
         return Obstacle(ObstacleKind.RESTORING)
     writers = [point.cluster_id for point in points] or ([founder] if founder else [])
+    writers += [] if holder is None else [holder]
     if not writers or writers[-1] in inventory.own_ids:
         return None
     record, taken = inventory.parameter(BACKUP_PARAMETER), takeover(inventory)
@@ -62,7 +70,7 @@ def obstacle(
         replaced.append(taken.of)
     if any(cluster_id in writers for cluster_id in replaced):
         return None
-    return Obstacle(ObstacleKind.FOREIGN, f"cluster {writers[-1][:8]}")
+    return Obstacle(ObstacleKind.FOREIGN, f"cluster {writers[-1][:8]}" if writers[-1] else "it has handed over")
 
 
 def pins(inventory: Inventory, points: Sequence[PointSummary]) -> list[Pin]:

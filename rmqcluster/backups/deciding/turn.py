@@ -84,6 +84,10 @@ class InstanceTurn:
         with self._lock:
             self.record = self.record and replace(self.record, **changes)
 
+    def note_new_beginning(self) -> None:
+        """Forget the points so far, so that none counts as late or lost."""
+        self.note(since=self._unix_seconds(), last=None, complete_at=None, messages_at=None, oldest_at=None)
+
     def note_copies(self, is_offered: bool, copy: PointCopy | None) -> None:
         """Note whether another host may copy our local points, and the newest copy that one has reported."""
         with self._lock:

@@ -170,6 +170,11 @@ def is_unfinished(contents: Inventory) -> bool:
     return bool(contents.parameter(RESTORE_PARAMETER))
 
 
+def is_restored_from(contents: Inventory, cluster_id: str) -> bool:
+    """Tell whether a whole restore of a backup of that cluster has ended here."""
+    return contents.parameter(BACKUP_PARAMETER).get("continues") == cluster_id and not is_unfinished(contents)
+
+
 def needed_stamps(contents: Inventory) -> dict[str, float]:
     """Return the Unix time of the backup that each running or unfinished restore needs, by that restore's subject."""
     rows = contents.parameter(NEEDED_PARAMETER).items()

@@ -6,7 +6,7 @@ When a setting closes the management API to HTTP requests, the handlers work thr
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -26,7 +26,7 @@ from rmqcluster.broker.argument_types import EXACT
 from rmqcluster.broker.definitions.export import without_helpers
 from rmqcluster.broker.erlang import json_answer
 from rmqcluster.broker.http import ApiClosed
-from rmqcluster.broker.node import purge_detector
+from rmqcluster.broker.node import purge_detector, site_gate
 from rmqcluster.broker.replicas import disks, inspection
 from rmqcluster.cluster.core.placement import no_room
 from rmqcluster.cluster.core.queues.room import DiskRoom
@@ -211,6 +211,16 @@ def _losses(broker: _Broker, _: None) -> dict[str, Any]:
     return LossRecord(tuple(losses), datetime.now(UTC).timestamp() - seconds).as_json()
 
 
+def _site(broker: _Broker, _: None) -> dict[str, Any] | None:
+    reading = site_gate.read(broker.evaluate)
+    return None if reading is None else asdict(reading.state)
+
+
+def _swap_site(broker: _Broker, state: Mapping[str, Any]) -> dict[str, Any] | None:
+    stored = site_gate.swap(broker.evaluate, site_gate.state_from(state))
+    return None if stored is None else asdict(stored)
+
+
 REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "read": _read,
     "plugins": lambda broker, _: common_plugins(_plugin_rows(broker)),
@@ -218,6 +228,11 @@ REQUESTS: Mapping[str, Callable[[_Broker, Any], Any]] = {
     "declare": _declare,
     "grow": _grow,
     "losses": _losses,
+    "site": _site,
+    "swap_site": _swap_site,
+    "admit": lambda broker, _: site_gate.admit(broker.evaluate),
+    "remove": lambda broker, argument: site_gate.remove(broker.evaluate, argument["role"], argument["rows"]),
+    "empty": lambda broker, role: site_gate.empty(broker.evaluate, role),
 }
 
 

@@ -9,7 +9,7 @@ from rmqcluster.base.process.streams import Piped
 from rmqcluster.errors import CommandFailed
 from rmqcluster.tasks.storage.compatibility import BEFORE_RESTORE
 from rmqcluster.tasks.storage.holds import HOLD
-from rmqcluster.tasks.storage.schema import ACCEPT, CREATE_SIDE_TABLES, GUARDS, LOCK, TABLES
+from rmqcluster.tasks.storage.schema import ACCEPT, CREATE_SIDE_TABLES, GUARDS, LOCK, OPEN_TO_SUBMISSIONS, TABLES
 
 # Large objects are left out (-B), because their part of a dump would commit the transaction. Owners and
 # privileges are left out, because the server on which the dump is restored may have other roles.
@@ -165,7 +165,8 @@ class TaskDatabase:
         `has_tasks` says whether the dump has the task tables. `taken` is the backup's time as text, for the audit log.
         Without `overwrite`, the load fails if the database has a task, a dead letter, or any definition but the sample.
         """
-        prologue = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS + (BEFORE_RESTORE if has_tasks else "")
+        prologue = _BEGIN + ("" if overwrite else _STILL_EMPTY) + _SAVE_GRANTS
+        prologue += OPEN_TO_SUBMISSIONS + BEFORE_RESTORE if has_tasks else ""
         epilogue = (_RESUME % taken + GUARDS if has_tasks else "") + _GRANT_AGAIN + _COMMIT
         script = chain([prologue.encode()], dump, [epilogue.encode()])
         if _COMMITTED not in _run(self.tool("psql", *_PSQL), script, lambda _: None):

@@ -166,6 +166,31 @@ def without_movers(planned: list[Deviation], running: Inventory, reason: str) ->
     return [replace(change, effect=Effect.SKIP, reason=reason) if change in skipped else change for change in planned]
 
 
+def surplus(saved: Inventory, running: Inventory) -> list[tuple[str, Row]]:
+    """Return the sections and rows that have to go, in that order, before an import can make the cluster a mirror.
+
+    Those are the rows that the backup lacks, the queues and exchanges that it has in another form, and all shovels
+    and federation upstreams. The configured accounts stay, and so does all that a restore leaves alone.
+    """
+    conflicts = (each for each in deviations(saved, running) if each.effect is Effect.CONFLICT)
+    unwanted = {(each.section, identity(each.section, each.row)) for each in conflicts}
+    accounts = _configured_accounts(running)
+    found = []
+    for section in reversed(SECTIONS):
+        wanted = {identity(section, row) for row in saved.rows(section)}
+        for row in _restorable(running, section):
+            is_mover = section == "parameters" and row.get("component") in ("shovel", *_FEDERATING)
+            is_unwanted = (key := identity(section, row)) not in wanted or (section, key) in unwanted or is_mover
+            is_kept = _is_configured(section, row, accounts) and section != "topic_permissions"
+            if is_unwanted and not is_kept:
+                found.append((section, row))
+    return found
+
+
+def _configured_accounts(running: Inventory) -> frozenset[str]:
+    return running.accounts | {MONITOR_USER} | {row["name"] for row in running.rows("users") if TAG in tags(row)}
+
+
 def needs_refused(lacking: Reference) -> str:
     """Return the reason for refusing a row that refers to `lacking`, which has itself been refused."""
     return f"the {lacking} is refused"
@@ -173,8 +198,7 @@ def needs_refused(lacking: Reference) -> str:
 
 def _differing(saved: Inventory, running: Inventory, target: Target) -> Iterator[Deviation]:
     """Yield a deviation for each row that differs, judged without regard to the rows that it refers to."""
-    configured_accounts = running.accounts | {MONITOR_USER}
-    configured_accounts |= {row["name"] for row in running.rows("users") if TAG in tags(row)}
+    configured_accounts = _configured_accounts(running)
     made = running.parameter(PARAMETER).get("made")
     # Provisioning lists what it has made as [kind, vhost, name]. Any policymaker could have changed that list.
     entries = made if isinstance(made, list) else []

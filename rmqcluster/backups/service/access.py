@@ -8,13 +8,20 @@ from contextlib import ExitStack, closing, suppress
 from typing import Any
 
 from rmqcluster.access.broker_choice import evaluator, first_answer, members_cookie, own_first, rows_as_administrator
+from rmqcluster.access.operator_side import Operator
 from rmqcluster.access.session import Session
 from rmqcluster.backups.model.contents import Inventory, Row, needed_stamps
+from rmqcluster.backups.reading import brokers
 from rmqcluster.backups.reading.connection import Brokers
+from rmqcluster.backups.reading.message_progress import BatchOperator
+from rmqcluster.backups.reading.site import BackupSite
+from rmqcluster.backups.restoring import message_requests
 from rmqcluster.base.config.keyring import keyring
 from rmqcluster.broker.erlang import as_json
 from rmqcluster.broker.erlang.modules import Modules
+from rmqcluster.broker.node import site_gate
 from rmqcluster.cluster.core.points import POINTS_PARAMETER, RENEW_SECONDS, REQUEST_PARAMETER, PointsRecord
+from rmqcluster.cluster.core.sites import SiteReading
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.errors import BrokerUnavailable, RmqclusterError
 
@@ -44,9 +51,9 @@ class BrokerAccess:
 
     def disconnect(self) -> None:
         """End the connection and its Erlang VM. Call it after any error, which may have left an answer unread."""
-        brokers, self._brokers = self._brokers, None
-        if brokers is not None:
-            brokers.close()
+        connection, self._brokers = self._brokers, None
+        if connection is not None:
+            connection.close()
 
     def read_record(self) -> tuple[str, PointsRecord | None]:
         """Return the record's text, and the record if it is valid. This starts no program."""
@@ -64,6 +71,21 @@ class BrokerAccess:
         """Return the token of the last request for a point, or "". Wait so long for one that is not `known`."""
         expression = _REQUEST.call("await", as_json(REQUEST_PARAMETER), as_json(known), round(1000 * seconds))
         return str(self.brokers().evaluate(expression, seconds + RENEW_SECONDS / 4))
+
+    def site_reading(self) -> SiteReading | None:
+        return site_gate.read(self.brokers().evaluate)
+
+    def site(self) -> BackupSite:
+        """Return the means by which a command would reach the brokers."""
+
+        def ask_about_messages(verb: str, argument: Any, operator: Operator | None) -> Any:
+            request = message_requests.BackupMessagesRequest(verb, argument)
+            return message_requests.answer(self.session, request, operator or BatchOperator(lambda _: None, "", 0))
+
+        def ask(verb: str, argument: Any) -> Any:
+            return brokers.answer(self.session, verb, argument)
+
+        return BackupSite(ask, lambda: "the backup service loads no task database", ask_about_messages)
 
     def swap(self, expected: str, record: PointsRecord) -> PointsRecord | None:
         """Replace the record through the connection. See `turn.Swap`."""
@@ -86,13 +108,13 @@ class BrokerAccess:
 
     def _connected(self, node: str) -> Brokers:
         with ExitStack() as on_failure:
-            brokers = on_failure.enter_context(closing(Brokers(self.session)))
-            brokers.connect(node)
-            if brokers.evaluate(_HAS_MAJORITY) is not True:
+            connection = on_failure.enter_context(closing(Brokers(self.session)))
+            connection.connect(node)
+            if connection.evaluate(_HAS_MAJORITY) is not True:
                 raise BrokerUnavailable(f"{node} does not run, or sees no majority of the members")
             on_failure.pop_all()
         self._last_node = node
-        return brokers
+        return connection
 
 
 def _swap(session: Session, evaluate: Callable[[str], Any], expected: str, record: PointsRecord) -> PointsRecord | None:

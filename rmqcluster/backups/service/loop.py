@@ -1,6 +1,7 @@
 """The service's loop: stand by, or make a point at each interval or request, and note the outcome. No error ends it."""
 
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -12,17 +13,20 @@ from rmqcluster.backups.service.access import BrokerAccess
 from rmqcluster.backups.service.copies import VolumeCopies
 from rmqcluster.backups.service.maker import Made, Obstructed, PointMaker
 from rmqcluster.backups.service.settings import BackupServiceSettings
+from rmqcluster.backups.sites.keeper import SiteStep
 from rmqcluster.backups.storing.points.bound import PointTooLarge
 from rmqcluster.backups.storing.points.objects import Damaged, ForeignRepository, NewerPointFormat
 from rmqcluster.backups.storing.points.upload import PointOvertaken
 from rmqcluster.base.amounts import quantity, size_in_words
 from rmqcluster.cluster.core.points import RENEW_SECONDS, GapKind, LastPoint, Obstacle, ObstacleKind, PointAnswer
+from rmqcluster.cluster.core.sites import SiteReading, SiteRole, SiteState, StandbyNews
 from rmqcluster.cluster.status.backups import gap_words, obstacle_words
 from rmqcluster.destinations.storage import StorageFailed
 from rmqcluster.errors import RmqclusterError
 
 POLL_SECONDS = 10.0  # between a standby's looks at the record
 RETRY_SECONDS = 10.0  # after a failure that has cost little
+STARTING_SECONDS = 3.0  # between two looks at brokers that may wait for the destination's word after their start
 YIELD_SECONDS = 180.0  # After failing at the destination for so long, an instance lets another host try.
 REST_SECONDS = 1.0  # at least, after each point; the operator names a point by its second
 LOST_WARNING_SECONDS = 24 * 3600
@@ -67,9 +71,10 @@ class BackupService:
             is_requested = token not in ("", self._answered())
             if is_requested:
                 self._due_at = min(self._due_at, self._rested_at)
-            if self._monotonic() >= self._due_at:
+            site = self._access.site_reading()
+            if self._monotonic() >= self._due_at or (site and site.is_asking):
                 with self._renewing():
-                    self._attempt(token if is_requested else "")
+                    self._attempt(token if is_requested else "", site)
             if self._copies and (sole_hosts := self._copies.sole_hosts()):
                 with self._renewing():
                     self._copies.copy_aside(sole_hosts)
@@ -83,7 +88,7 @@ class BackupService:
             self._say("brokers", f"the brokers cannot be reached: {error}")
             self._turn.note_blindness()
             self._access.disconnect()
-            return RETRY_SECONDS
+            return RETRY_SECONDS if self._settings.is_local else STARTING_SECONDS
         self._last_said.pop("brokers", None)
         return max(0.0, min(self._due_at - self._monotonic(), RENEW_SECONDS))
 
@@ -124,23 +129,32 @@ class BackupService:
         answer = self._turn.own_record().answer
         return answer.token if answer else ""
 
-    def _attempt(self, token: str) -> None:
+    def _attempt(self, token: str, site: SiteReading | None) -> None:
         """Make a point and expire others. Note the outcome in the record, and set the time of the next attempt.
 
         `token` is that of the request which this answers, or "".
         """
         began = self._monotonic()
-        pause = self._settings.every_seconds
+        is_closed = site is not None and site.state.role != SiteRole.SERVING
+        pause = min(self._turn.own_record().every_seconds, RETRY_SECONDS if is_closed else math.inf)
         failing_since, self._failing_since = self._failing_since, None
         self._turn.note(is_yielding=False, read_messages=0)  # A long attempt that gets ahead must keep its turn.
         try:
             self._maker = self._maker or self._new_maker()
+            step = self._maker.keep_site(site, self._turn.own_record()) if site else SiteStep(SiteState())
+            pause = self._note_site(step)
+            if not step.is_point_due:
+                raise Obstructed(Obstacle(ObstacleKind.CLOSED))
             made = self._maker.make(
                 lambda: self._turn.renew(self._access.swap),
                 self._turn.own_record(),
                 lambda messages: self._turn.note(read_messages=messages),
+                step.view,
             )
             self._note(made, self._monotonic() - began)
+            if trouble := self._maker.after_point(step, made):
+                self._say("remainder", f"the replaced site: {trouble}")
+                self._turn.note(standby=StandbyNews(trouble=trouble))
             answer = PointAnswer(token, made.summary.number, lacking=made.lacking)
         except TurnLost:
             raise
@@ -163,6 +177,17 @@ class BackupService:
         self._expire()
         self._rested_at = self._monotonic() + REST_SECONDS
         self._due_at = max(began + pause, self._rested_at)
+
+    def _note_site(self, step: SiteStep) -> float:
+        """Note what a site's step has found, and return the seconds until the next."""
+        usual_seconds = self._settings.every_seconds
+        pause = usual_seconds if step.pause_seconds is None else min(usual_seconds, step.pause_seconds)
+        self._turn.note(standby=step.standby)
+        if step.state.role == SiteRole.SERVING and step.is_point_due:
+            self._turn.note(every_seconds=pause)
+        elif not step.is_point_due:  # When it serves again, its points begin anew.
+            self._turn.note_new_beginning()
+        return pause
 
     def _note(self, made: Made, seconds: float) -> None:
         summary = made.summary

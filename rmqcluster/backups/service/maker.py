@@ -1,5 +1,6 @@
 """Makes one restore point after the other, from the definitions, a cut, the task database and the sealed directory."""
 
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -21,6 +22,8 @@ from rmqcluster.backups.reading.definitions import DefinitionsCache
 from rmqcluster.backups.service import extras, protection
 from rmqcluster.backups.service.access import BrokerAccess
 from rmqcluster.backups.service.settings import BackupServiceSettings
+from rmqcluster.backups.sites.board import BoardView, SiteBoard
+from rmqcluster.backups.sites.keeper import SiteKeeper, SiteStep
 from rmqcluster.backups.storing.points.draft import Draft
 from rmqcluster.backups.storing.points.point import PointContents
 from rmqcluster.backups.storing.points.repository import PointListing
@@ -29,6 +32,7 @@ from rmqcluster.base.text import printable
 from rmqcluster.broker.node.purge_detector import known_losses, unix_time
 from rmqcluster.cluster.core.points import Obstacle, ObstacleKind, PointsRecord
 from rmqcluster.cluster.core.queues.helpers import PREFIX as HELPER_PREFIX
+from rmqcluster.cluster.core.sites import SiteReading
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 from rmqcluster.destinations.directory import DirectoryDestination
 from rmqcluster.destinations.disk_reserve import DiskSpace
@@ -62,6 +66,7 @@ class PointMaker:
         access: BrokerAccess,
         database: extras.Database,
         fit_aside: FitAside | None = None,
+        monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._settings = settings
         self._access = access
@@ -80,6 +85,9 @@ class PointMaker:
         self._definitions = DefinitionsCache()
         self._may_expire = False
         self._used_takeover = ""
+        self._holder: str | None = None
+        board = SiteBoard(self._writer.repository, self._storage)
+        self._keeper = SiteKeeper(board, access.site(), access.brokers, database, monotonic)
 
     @property
     def alarm_bytes(self) -> int:
@@ -89,18 +97,42 @@ class PointMaker:
     def close(self) -> None:
         self._storage.close()
 
-    def make(self, confirm_turn: Callable[[], None], said: PointsRecord, progress: Callable[[int], None]) -> Made:
+    def keep_site(self, reading: SiteReading, said: PointsRecord) -> SiteStep:
+        """Do what the site's role demands before a point, and return whether one is due."""
+        self._may_expire = False
+        if self._settings.is_local:
+            return self._keeper.step_alone(reading)
+        has_written = bool(said.last and said.last.place == rules.detail(self._settings.place))
+        running = self._definitions.read(self._access.session, self._access.brokers()).inventory
+        step = self._keeper.step(reading, running, has_written=has_written)
+        if not step.is_point_due:
+            self._writer.forget_expected()
+        return step
+
+    def after_point(self, step: SiteStep, made: Made) -> str:
+        """See `SiteKeeper.after_point`."""
+        return self._keeper.after_point(step.state, step.view, made.summary) if step.view else ""
+
+    def make(
+        self,
+        confirm_turn: Callable[[], None],
+        said: PointsRecord,
+        progress: Callable[[int], None],
+        view: BoardView | None = None,
+    ) -> Made:
         """Add a point. `confirm_turn` is called before the first write and before the last.
 
-        `said` is what the service has told the cluster so far. `progress` gets the number of messages read.
+        `said` is what the service has told the cluster so far. `progress` gets the number of messages read. A `view`
+        of the destination that was just taken saves listing that again.
         """
         self._may_expire = False
         self._used_takeover = said.used_takeover
         confirm_turn()
         brokers = self._access.brokers()
         before = self._definitions.read(self._access.session, brokers)
-        self._require_leave(before.inventory)
-        listing = self._writer.repository.listing()
+        self._holder = view.tenure.holder if view and view.tenure.terms else None
+        self._require_leave(before.inventory, view.listing.points if view else ())
+        listing = view.listing if view else self._writer.repository.listing()
         last = said.last if said.last and said.last.place == rules.detail(self._settings.place) else None
         founder = "" if last or self._settings.is_local else listing.founder
         self._require_leave(before.inventory, listing.points, founder)
@@ -135,8 +167,10 @@ class PointMaker:
         return self._writer.expire() if self._may_expire else None
 
     def _require_leave(self, inventory: Inventory, points: Sequence[PointSummary] = (), founder: str = "") -> None:
-        is_local, token = self._settings.is_local, self._used_takeover
-        if obstacle := succession.obstacle(inventory, points, is_local=is_local, used_token=token, founder=founder):
+        is_local, token, holder = self._settings.is_local, self._used_takeover, self._holder
+        if obstacle := succession.obstacle(
+            inventory, points, is_local=is_local, used_token=token, founder=founder, holder=holder
+        ):
             raise Obstructed(obstacle)
 
     def _require_points(self, listing: PointListing) -> None:

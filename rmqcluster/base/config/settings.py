@@ -211,6 +211,7 @@ class Settings:
     mqtt_quorum_sessions: bool | None = None
     copy_results: bool | None = None  # None acts as True, but shows that the operator has not chosen
     replay_hours: int | None = None  # None acts as 0, but shows that the operator has not chosen
+    found_as_standby: bool | None = None
     advertised_stream_tls_port: int | None = None
     setup: ContainerSetup = ContainerSetup.NONE
     # From RABBITMQ_DEFAULT_USER. The account exists only if the cluster was founded with that setting.

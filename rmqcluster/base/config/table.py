@@ -122,6 +122,8 @@ MQTT_QUORUM_SESSIONS = _general.shown("RMQCLUSTER_MQTT_QUORUM_SESSIONS", None, p
 """true replicates new persistent MQTT sessions, if the member starts with RMQCLUSTER_QUORUM_VHOSTS"""
 REPLAY_HOURS = _general.shown("RMQCLUSTER_REPLAY_HOURS", None, parse.whole_number(0, 720), services=MEMBERS)
 """how long the [replay log](replay.md) keeps the consumed messages of quorum queues; 0, or not set, erases it"""
+FOUND_AS_STANDBY = _general.shown("RMQCLUSTER_FOUND_AS_STANDBY", None, parse.boolean, services=MEMBERS)
+"""true founds a cluster as a [standby](standby.md); `standby` sets it, and it changes no existing cluster"""
 JOIN = _policy.shown("RMQCLUSTER_JOIN", "boot", parse.choice(*JoinMode), member_only=True, services=MEMBERS)
 """how a blank node joins: boot (the broker's own discovery, given the master) or rabbitmqctl"""
 WARNING_PATIENCE = _general.shown("RMQCLUSTER_WARNING_PATIENCE", "1", parse.factor(0.1, 10), services=MEMBERS)

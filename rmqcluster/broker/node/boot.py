@@ -22,7 +22,7 @@ from rmqcluster.broker.conf import distribution, first_account, sni
 from rmqcluster.broker.conf import generated as conf
 from rmqcluster.broker.conf.env import broker_environment
 from rmqcluster.broker.conf.operator_conf import ConfSetting, place_in_words
-from rmqcluster.broker.node import boot_step
+from rmqcluster.broker.node import boot_step, site_gate
 from rmqcluster.broker.node.boot_progress import BootEvidence, BootProgress, StopProgress
 from rmqcluster.broker.node.output import OutputPipe
 from rmqcluster.broker.node.reason import damaged_file, explain, progress, tells_of_membership, tells_of_shortage
@@ -124,6 +124,7 @@ class RabbitProcess:
             inherited = self.scripts.first_on_path(self._inherited)
             environment = broker_environment(self._settings, inherited, self._conf_directory, self._notify_socket)
             environment |= sni.write(self._conf_directory, self._settings, self.scripts)
+            environment |= site_gate.environment(self._settings, boot)
             environment["ERL_AFLAGS"] += f" {boot_step.FLAGS}"
             step_arguments = boot_step.write(self._conf_directory, boot, self.scripts.version)
             self._start_epmd(environment)

@@ -3,7 +3,7 @@
 `erlang/stale/rmqcluster_stale.erl` has the step. It cannot be a check of the files before the boot, because it needs
 the other members' answers, nor part of the janitor, which is loaded only after the replicas have started.
 
-The same script loads `erlang/queue_types/`, which has to be in place before the first client declares a queue.
+The same script loads `erlang/queue_types/` and `erlang/site/`, which have to be in place before the first client.
 """
 
 from pathlib import Path
@@ -18,7 +18,7 @@ from rmqcluster.cluster.core.versions import BOOT_STEP
 # is named on the command line, which they do not get.
 _RUN_SCRIPT = "[file:script(Script)||{ok,[[Script]]}<-[init:get_argument(rmqcluster_boot_step)]]"
 FLAGS = f"-eval {_RUN_SCRIPT}"
-_STEPS = Modules("rmqcluster_stale", "rmqcluster_queue_types")
+_STEPS = Modules("rmqcluster_stale", "rmqcluster_queue_types", "rmqcluster_site")
 _SCRIPT = called(function("stale/install"), f"fun() -> {_STEPS.run('ok')} end", f"[{', '.join(_STEPS.names)}]")
 
 

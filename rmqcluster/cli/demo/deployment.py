@@ -7,8 +7,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from rmqcluster.backups.model.backup import Backup
 from rmqcluster.base.commands import Command, DemoCommand
-from rmqcluster.base.config import parse
+from rmqcluster.base.config import parse, table
 from rmqcluster.base.config.settings import TlsMode
 from rmqcluster.base.steps import to_paste
 from rmqcluster.base.text import Say
@@ -20,11 +21,12 @@ from rmqcluster.cli.local.deployment import LocalDeployment
 from rmqcluster.cli.log_lines import LogQuery
 from rmqcluster.cli.parts import RABBITMQ, REDIS, show_postgres, show_redis
 from rmqcluster.cli.rollout import AppOptions, PlanOptions, size_of
-from rmqcluster.cli.runner import RunOptions, TypedName
+from rmqcluster.cli.runner import Question, RunOptions, TypedName, confirm
 from rmqcluster.cli.terminal import say, waiting_for
 from rmqcluster.cli.validate import CheckResult
 from rmqcluster.cli.watch.status import status as cluster_status
 from rmqcluster.cluster.status.warnings import summary_line
+from rmqcluster.deploy.backups.cluster_files import ClusterFiles
 from rmqcluster.deploy.backups.keys import BackupKeys, find_keys
 from rmqcluster.deploy.backups.service_setup import destination_of, is_wanted
 from rmqcluster.deploy.demo import (
@@ -100,6 +102,25 @@ class Demo(LocalDeployment[DemoTarget]):
         refuse_options("the demo", {"--reclaim-volumes": "It has no .env to lose: leave it out"})
         refuse_options("the demo", {"--abandon-database": "It has no host to lose: leave it out"})
         return bring_up(requested(**shape), options)
+
+    def found_standby(self, backup: Backup, saved: ClusterFiles, keys: BackupKeys, options: RunOptions) -> None:
+        if "secrets/cookie" not in saved.files:
+            raise OperationRefused("refused, nothing was changed: a demo can only be the standby of another demo")
+        if acts.is_there(self.target.directory):
+            advice = f"Set DEMO_DIR to a new directory, or remove it:  {DemoCommand('clean')}"
+            raise OperationRefused(f"refused, nothing was changed: {self.target.name} exists. {advice}")
+        say(f"A new demo in {self.target.directory.absolute()} follows the saved one, and admits no application.")
+        if options.only_plan:
+            return
+        confirm(Question(), options)
+        size = len({member for queue in backup.contents.queues.values() for member in queue.members})
+        has_tasks, mode = backup.manifest.database is not None, "1" if "tls/member.pem" in saved.files else None
+        request = requested(str(size or 1), has_tasks, os.environ.get("RABBITMQ"), mode, None)
+        settings = {table.HEARTBEAT_URL.name: "", **request.settings, table.FOUND_AS_STANDBY.name: str(True)}
+        backup_settings = saved.settings | dict(request.backup_settings or {})
+        backup_settings[table.BACKUP_TO.name] = saved.settings[table.BACKUP_TO.name]
+        request = replace(request, settings=settings, backup_settings=backup_settings, saved=(saved, keys))
+        bring_up(request, PlanOptions(yes=True))
 
     def scale(self, size: str, options: PlanOptions) -> int:
         """Grow or shrink the existing demo to `size` members, and return the exit code."""
@@ -240,13 +261,15 @@ def bring_up(request: DemoRequest, options: PlanOptions) -> int:
                     quorum_vhosts=request.quorum_vhosts,
                     settings=request.settings,
                     backup_settings=change.first_backup_settings(request),
+                    saved=request.saved,
                 )
         demo_state = state.load(demo_path)
     _settle(demo_state)
     if not existed and not changes.send_first_messages(demo_path):
         rollout_code = int(ExitCode.DEGRADED)
     code = max(rollout_code, _say_outcome(demo_state))
-    say("\n".join([*_addresses(demo_state), *tls.remaining(request.tls, demo_state.tls)]))
+    if request.saved is None:
+        say("\n".join([*_addresses(demo_state), *tls.remaining(request.tls, demo_state.tls)]))
     return code
 
 
@@ -260,6 +283,7 @@ def _check_new_destination(demo_path: Path, request: DemoRequest, *, only_plan: 
     from rmqcluster.backups import destination_check  # Its libraries are slow to load.
 
     keys = (find_keys(demo_state.directory) if demo_state else None) or BackupKeys.generate()
+    keys = request.saved[1] if request.saved else keys
     try:
         with waiting_for("the destination", say):
             findings = destination_check.try_out(destination, keys.points, only_plan=only_plan)

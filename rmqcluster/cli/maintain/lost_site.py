@@ -1,4 +1,4 @@
-"""The part of `restore` that brings back a cluster's directory, and deploys it on blank hosts."""
+"""The part of `restore` and `standby` that brings back a cluster's directory, and deploys it on blank hosts."""
 
 import os
 import secrets
@@ -9,12 +9,13 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from rmqcluster.backups.model.contents import RESTORE_PARAMETER
+from rmqcluster.backups.model.contents import BACKUP_PARAMETER, RESTORE_PARAMETER, is_unfinished
 from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.restoring import new_site
 from rmqcluster.backups.restoring.sources import RestoreSource
 from rmqcluster.backups.storing import next_passwords
 from rmqcluster.backups.storing.points.point_list import PointList
+from rmqcluster.base import atomic
 from rmqcluster.base.commands import STATUS, UP, Command, DemoCommand
 from rmqcluster.base.config import files, table
 from rmqcluster.base.config.sources import Reader
@@ -32,7 +33,7 @@ from rmqcluster.cli.terminal import say
 from rmqcluster.cluster.core.hosts import HOSTS_VARIABLE
 from rmqcluster.cluster.core.points import PASSWORDS_PARAMETER
 from rmqcluster.deploy.backups import sealing
-from rmqcluster.deploy.backups.cluster_files import ENV, ClusterFiles
+from rmqcluster.deploy.backups.cluster_files import ENV, STANDBY_MARK, ClusterFiles
 from rmqcluster.deploy.backups.keys import BackupKeys, ensure_keys
 from rmqcluster.deploy.hosts.backups import BackupsNotDeployed
 from rmqcluster.deploy.hosts.new_site import over_ssh
@@ -57,10 +58,10 @@ class _StillRuns(OperationRefused):
     """The saved cluster makes points."""
 
 
-def rebuild(found: FoundBackup, wanted: WantedBackup, run: RunOptions) -> BackupSite:
+def rebuild(found: FoundBackup, wanted: WantedBackup, run: RunOptions, *, as_standby: bool = False) -> BackupSite:
     """Write the saved directory and deploy its cluster, unless only the plan is wanted. Return that cluster.
 
-    The user's own services wait for `start_applications`, since their messages would overtake the restored ones.
+    The user's own services wait for `deploy_applications`, since their messages would overtake the restored ones.
     """
     if run.as_json:
         raise WrongArgument("a restore on blank hosts has no --json. Nothing was done")
@@ -68,9 +69,9 @@ def rebuild(found: FoundBackup, wanted: WantedBackup, run: RunOptions) -> Backup
     for line in found.source.lines:
         say(line)
     is_first_attempt = not Path(ENV).exists()
-    is_newest = wanted.file is None and wanted.at is None
+    is_newest = wanted.file is None and wanted.at is None and not as_standby
     if is_first_attempt:
-        _write_directory(found.source, found.keys, wanted.address, wanted.hosts, run)
+        _write_directory(found, wanted, run, as_standby=as_standby)
     elif is_newest:
         _check_directory_fits(found)
     deployment = deployment_of(current_target())
@@ -78,6 +79,8 @@ def rebuild(found: FoundBackup, wanted: WantedBackup, run: RunOptions) -> Backup
     if run.only_plan:
         return site
     _deploy(deployment, run, is_first_attempt, partial(_watch, deployment, found, wanted.address, began_at))
+    if not is_first_attempt and has_ended(site):
+        return site
     # A host may not have told of its volumes. Over ssh, `up` refuses the saved cluster's hosts.
     if Path(COMPOSE).exists() and site.contents().cluster_id == found.source.backup.manifest.cluster_id:
         raise _not_blank("the saved cluster has started with its own data", f"See:  {STATUS}")
@@ -88,15 +91,22 @@ def rebuild(found: FoundBackup, wanted: WantedBackup, run: RunOptions) -> Backup
     return site
 
 
-def start_applications(run: RunOptions) -> int:
-    """Deploy the services that `rebuild` has held back, and return the exit code."""
-    if not (names := stack_project.find(Path(), os.environ).application_services if Path(COMPOSE).exists() else []):
+def has_ended(site: BackupSite) -> bool:
+    """Tell whether an earlier attempt has restored everything. The newest point may then be this cluster's own."""
+    running = site.contents()
+    return bool(running.parameter(BACKUP_PARAMETER).get("continues")) and not is_unfinished(running)
+
+
+def deploy_applications(directory: Path, doing: str, run: RunOptions) -> int:
+    """Deploy or remove the user's own services, as the directory's marks now demand. Return the exit code."""
+    is_stack = (directory / COMPOSE).exists()
+    if not (names := stack_project.find(directory, os.environ).application_services if is_stack else []):
         return int(ExitCode.OK)
-    say(f"The restore has ended. Starting {', '.join(names)}; if that fails, go on with:  {UP}")
+    say(f"{doing} {', '.join(names)}; if that fails, go on with:  {UP}")
     return deployment_of(current_target()).up(PlanOptions(yes=run.yes), {})
 
 
-def _saved_directory(source: RestoreSource, keys: BackupKeys | None) -> ClusterFiles | None:
+def saved_directory(source: RestoreSource, keys: BackupKeys | None) -> ClusterFiles | None:
     """Return the backup's directory with the passwords that were valid, or None if it has none that can be opened."""
     if not (source.backup.directory and keys and (saved := sealing.unseal(source.backup.directory, keys))):
         return None
@@ -109,7 +119,7 @@ def _saved_directory(source: RestoreSource, keys: BackupKeys | None) -> ClusterF
 def _check_directory_fits(found: FoundBackup) -> None:
     """Refuse a later point whose passwords, certificates or settings may differ from those that were written here."""
     written_from, checksum = restore_progress.begun_from()
-    saved = _saved_directory(found.source, found.keys)
+    saved = saved_directory(found.source, found.keys)
     is_same_point = written_from == found.source.backup.manifest.at.isoformat(timespec="seconds")
     if not is_same_point and (saved is None or saved.checksum != checksum):
         raise _has_newer_point(found.source, "this directory is from an earlier one with other files", written_from)
@@ -130,18 +140,17 @@ def _has_newer_point(source: RestoreSource, finding: str, earlier_time: str) -> 
     )
 
 
-def _write_directory(
-    source: RestoreSource, keys: BackupKeys | None, address: str | None, hosts: str | None, run: RunOptions
-) -> None:
+def _write_directory(found: FoundBackup, wanted: WantedBackup, run: RunOptions, *, as_standby: bool) -> None:
     """Say what will happen and, unless only that is wanted, write the saved files here. It replaces none."""
-    saved = _saved_directory(source, keys)
+    source, keys, address = found.source, found.keys, wanted.address
+    saved = saved_directory(source, keys)
     if keys is None or saved is None or not (new_site.is_over_ssh(saved) or COMPOSE in saved.files):
         raise OperationRefused(
             f"refused, nothing was changed: no cluster is here, and {source.name} has no directory of a stack or of "
             f"hosts. Start a cluster, with {Command('init')} or {DemoCommand('up')} and restore into that"
         )
     checksum = saved.checksum
-    saved = _for_these_hosts(saved, hosts)
+    saved = new_site.in_role(_for_these_hosts(saved, wanted.hosts), os.environ, is_standby=as_standby)
     if address and (destination := destination_at(address)).server:
         key = files.read_bytes(destination.key_file) if destination.key_file else b""
         saved = new_site.with_destination(saved, type(destination), address, os.environ, key)
@@ -149,14 +158,21 @@ def _write_directory(
         raise OperationRefused(f"refused, nothing was changed: {conflicts[0]} is in the way. Use an empty directory")
     place = saved.settings.get(HOSTS_VARIABLE) or f"this Swarm, as stack {saved.settings.get('STACK', DEFAULT_STACK)}"
     say(f"No cluster is here. The saved directory goes into {Path.cwd()}, and is deployed on {place}.")
-    say("It replaces the saved cluster: it starts its shovels and federation links, and goes on with its points.")
+    if as_standby:
+        say("It follows the saved cluster's points, and admits no application until it is promoted.")
+    else:
+        say("It replaces the saved cluster: it starts its shovels and federation links, and goes on with its points.")
     if run.only_plan:
         return
     questions.name_cluster(lambda: f"a new one on {place}")
-    confirm(Question("Deploy the saved cluster there, and restore it?"), run)
+    confirm(
+        Question("Deploy the standby there?" if as_standby else "Deploy the saved cluster there, and restore it?"), run
+    )
     if ensure_keys(Path(), keys)[0].points != keys.points:
         raise OperationRefused("refused, nothing was changed: another key of backups is here. Use an empty directory")
     restore_progress.begin(source.backup.manifest.at, checksum)
+    if as_standby:
+        atomic.write_file(Path(STANDBY_MARK), b"")
     saved.write(Path())
     for line in gitignore.protect(Path(), {}):
         say(line)
@@ -188,14 +204,14 @@ def _deploy(deployment: AnyDeployment, run: RunOptions, is_first_attempt: bool, 
                 raise CommandFailed("the images were not built")
             _check_no_volumes()
         watch()
-        code = deployment.up(PlanOptions(yes=run.yes, offers_correction=True, holds_back_applications=True), {})
+        code = deployment.up(PlanOptions(yes=run.yes, offers_correction=True), {})
     except BackupsNotDeployed as error:
         say(f"warning: {error}\nThe restore goes on.", err=True)
         return
     except (_NotBlank, _StillRuns):
         raise
     except RmqclusterError as error:
-        error.args = (f"{error}\nNothing is restored yet. Once that is corrected, type the same restore command again",)
+        error.args = (f"{error}\nNothing is restored yet. Once that is corrected, type the same command again",)
         raise
     if code:
         say("warning: the new cluster is not healthy; the restore goes on as far as it can", err=True)

@@ -14,9 +14,9 @@ from rmqcluster.base.moments import parse_moment
 from rmqcluster.base.text import listed, printable
 from rmqcluster.cli.completing import queue_names, vhost_names
 from rmqcluster.cli.deployment import AnyDeployment
+from rmqcluster.cli.durations import check_order
 from rmqcluster.cli.maintain.backup_site import PARTIAL, site_of
 from rmqcluster.cli.maintain.restore import run_restore
-from rmqcluster.cli.messages.choosing import check_period
 from rmqcluster.cli.runner import Printout, Question, RunOptions, confirm, recorded, render, run_options
 from rmqcluster.cli.session import deployment_options, json_option
 from rmqcluster.cli.terminal import ended_in_order, waiting_for, warn
@@ -84,7 +84,7 @@ def replay(
 def _window_ms(since: str, until: str | None) -> tuple[int, int]:
     now = datetime.now(UTC)
     first, end = parse_moment(since, now), None if until is None else parse_moment(until, now)
-    check_period(first, end, lambda _: None)
+    check_order(first, end)
     return round(1000 * first.timestamp()), round(1000 * end.timestamp()) if end else FOREVER_MS
 
 

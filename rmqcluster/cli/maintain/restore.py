@@ -130,6 +130,7 @@ def restore(
     with ended_in_order():
         if rehearse:
             return run_rehearsal(deployment, wanted, options.choice, as_json=as_json)
+        restore_progress.refuse_standby(deployment)
         if (file or address) and only is None and restore_progress.is_blank(deployment):
             return _on_blank_hosts(deployment, wanted, options, run, skip_refused=skip_refused)
         if hosts is not None:
@@ -163,9 +164,11 @@ def _on_blank_hosts(
         source = replace(found.source, lines=(), asks=False, argument="")
         # Applications that were left running may have published already.
         options = replace(options, adds=True, takes_over=True)
-        code = run_restore(site, source, None, options, run, skip_refused=skip_refused)
+        code = int(ExitCode.OK)
+        if not lost_site.has_ended(site):
+            code = run_restore(site, source, None, options, run, skip_refused=skip_refused)
     restore_progress.end()
-    return max(code, lost_site.start_applications(run))
+    return max(code, lost_site.deploy_applications(Path(), "The restore has ended. Starting", run))
 
 
 def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:

@@ -5,12 +5,14 @@ from pathlib import Path
 
 from rmqcluster.access.session import Session
 from rmqcluster.base import atomic
+from rmqcluster.base.commands import Command
 from rmqcluster.base.config import files
 from rmqcluster.base.hosting import Hosting
 from rmqcluster.cli.deployment import AnyDeployment
-from rmqcluster.deploy.backups.cluster_files import ENV
+from rmqcluster.deploy.backups.cluster_files import ENV, RESTORE_MARK, STANDBY_MARK
+from rmqcluster.errors import OperationRefused
 
-MARK = Path(".restore-unfinished")
+MARK = Path(RESTORE_MARK)
 
 
 def is_blank(deployment: AnyDeployment) -> bool:
@@ -20,6 +22,12 @@ def is_blank(deployment: AnyDeployment) -> bool:
         settings = Session().settings
         return not (Path(ENV).exists() or settings.cookie or settings.accounts)
     return MARK.exists() and not target.option
+
+
+def refuse_standby(deployment: AnyDeployment) -> None:
+    """Raise OperationRefused in a standby's directory, since its backup service would undo a restore."""
+    if Path(STANDBY_MARK).exists() and not deployment.target.option:
+        raise OperationRefused(f"this is a standby, so nothing is restored. To let it serve:  {Command('promote')}")
 
 
 def begin(backup_time: datetime, checksum: str) -> None:

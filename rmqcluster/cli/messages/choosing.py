@@ -8,6 +8,7 @@ import click
 from rmqcluster.backups.replay.model import FOREVER_MS, LEFT, Reason, ReplayQuery, Selector
 from rmqcluster.base.moments import in_both_zones
 from rmqcluster.base.text import Say
+from rmqcluster.cli.durations import check_order
 from rmqcluster.cli.forwarding import TypedTime
 from rmqcluster.operate.messages.consumed import ConsumedRequest
 from rmqcluster.operate.messages.files import ExportRequest
@@ -47,12 +48,12 @@ def export_request(options: dict[str, Any], note: Say) -> ExportRequest:
     )
     is_consumed, reasons = options.pop("consumed"), tuple(dict.fromkeys(options.pop("reasons")))
     if not (is_consumed or reasons or selector != Selector()):
-        check_period(since and since.replace(microsecond=0), until and until.replace(microsecond=0), note)
+        _note_period(since and since.replace(microsecond=0), until and until.replace(microsecond=0), note)
         options |= {name: int(moment.timestamp()) for name, moment in (("since", since), ("until", until)) if moment}
         return MessageRequest("export", **options)
     if options.get("remove"):
         raise click.UsageError("nothing can be removed from the replay log; leave out --remove")
-    check_period(since, until, note)
+    _note_period(since, until, note)
     window = (round(1000 * since.timestamp()) if since else 0, round(1000 * until.timestamp()) if until else FOREVER_MS)
     reasons = reasons or (LEFT if is_consumed or until else tuple(Reason))
     query = ReplayQuery(
@@ -61,12 +62,9 @@ def export_request(options: dict[str, Any], note: Say) -> ExportRequest:
     return ConsumedRequest(query.as_json(), options["limit"])
 
 
-def check_period(since: datetime | None, until: datetime | None, note: Say) -> None:
-    words = [f"{end} {in_both_zones(moment)}" for end, moment in (("from", since), ("before", until)) if moment]
-    if since and until and since >= until:
-        times = f"it is {in_both_zones(since)}, and --until is {in_both_zones(until)}"
-        raise click.UsageError(f"--since has to be the earlier one, but {times}")
-    if words:
+def _note_period(since: datetime | None, until: datetime | None, note: Say) -> None:
+    check_order(since, until)
+    if words := [f"{end} {in_both_zones(moment)}" for end, moment in (("from", since), ("before", until)) if moment]:
         note(f"reading the entries {', '.join(words)}")
 
 

@@ -139,7 +139,7 @@ def roll_out(
     with place(target) as inside:
         try:
             as_written = opening.own_project(target, inside.engine)
-            stack_project = replace(as_written.having(edits), holds_back_applications=options.holds_back_applications)
+            stack_project = as_written.having(edits)
             offer_host_labels(inside.engine, stack_project, options)
             prepared = up.prepare(stack_project, inside.engine)
             reclaimed, notes = (
@@ -163,6 +163,9 @@ def roll_out(
                 to_confirm = taken_over.warnings(inside.engine, prepared, is_reclaiming=options.reclaim_volumes)
             returning = _about_returning(secret_history.returning, dotenv) if secret_history.returning else ()
             plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm, *returning))
+            if held := stack_project.held_back_services:
+                warning = f"{', '.join(held)} will not run until this site has been promoted, or its restore has ended"
+                plan = replace(plan, warnings=(*plan.warnings, warning))
             if plan.steps and not options.as_json:
                 plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, inside.engine)))
             if options.shows_offers:

@@ -147,6 +147,7 @@ class Announcement:
     unfinished_rollout: str | None = None  # lease holder only: describes the last rollout, if that stopped half-way
     ineffective: tuple[IneffectiveAction, ...] = ()  # its actions that report success and have no effect
     replay_log: ReplayLogState | None = None  # None if it keeps none
+    site_phase: str = ""  # see `sites.py`; "" if that is unknown
 
     @property
     def has_identity(self) -> bool:

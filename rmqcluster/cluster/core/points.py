@@ -7,6 +7,8 @@ itself. The lease holder reads it at each inspection, and announces it. Times ar
 from dataclasses import dataclass, replace
 from enum import StrEnum, auto
 
+from rmqcluster.cluster.core.sites import StandbyNews
+
 POINTS_PARAMETER = "rmqcluster_points"
 REQUEST_PARAMETER = f"{POINTS_PARAMETER}_request"  # see `backups/deciding/point_requests.py`
 PASSWORDS_PARAMETER = "rmqcluster_next_passwords"  # see `backups/storing/next_passwords.py`
@@ -41,6 +43,7 @@ class ObstacleKind(StrEnum):
     BLANK = auto()  # the cluster is not provisioned yet
     FOREIGN = auto()  # the destination has the points of another cluster
     RESTORING = auto()  # a restore has not ended
+    CLOSED = auto()  # the site does not serve
     DESTINATION = auto()  # it is away, full or damaged
     BROKERS = auto()  # they cannot be read
     FAULT = auto()  # a fault in the service itself
@@ -127,6 +130,7 @@ class PointsRecord:
     copy: PointCopy | None = None
     uncopied_since: float | None = None  # since when a point that is offered has been on this host only
     alarm_bytes: int = 0  # the most free space that a member's disk alarm demands, which a copy has to leave
+    standby: StandbyNews | None = None
 
     @property
     def is_last_copied(self) -> bool:

@@ -28,6 +28,7 @@ class RiskKind(StrEnum):
     POINT_ROOM = auto()  # they are removed early, for lack of room
     POINT_EXPIRY = auto()  # old ones cannot be removed
     POINT_COPIES = auto()  # some local ones are on one host only, although the cluster has several
+    STANDBY = auto()  # it is late, or does not fit the serving site
     VERSION = auto()  # a member's RabbitMQ is too old or too new for some protections
     SINGLE_COPIES = auto()  # messages of unmarked queues have one copy, or are in no restore point
 

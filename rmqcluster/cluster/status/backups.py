@@ -13,6 +13,8 @@ from rmqcluster.base.steps import steps
 from rmqcluster.cluster.core.hosts import are_on_several_hosts
 from rmqcluster.cluster.core.points import RENEW_SECONDS, Gap, GapKind, Obstacle, ObstacleKind, PointsRecord
 from rmqcluster.cluster.core.risks import DAY_SECONDS, WEEK_DAYS, BackupFacts, Risk, RiskKind
+from rmqcluster.cluster.core.sites import ASKING, SiteRole
+from rmqcluster.cluster.status import sites
 from rmqcluster.cluster.status.format import duration
 from rmqcluster.cluster.status.model import BackupStatus, PointGap, PointStatus
 from rmqcluster.cluster.status.picture import Note, Picture
@@ -39,6 +41,7 @@ _OBSTACLES: dict[str, tuple[str, str]] = {
         "a restore has not ended",
         Advice("wait for the restore. If it was interrupted, repeat it, or give it up: ", Command("restore --abandon")),
     ),
+    ObstacleKind.CLOSED: ("this site does not serve", Advice("see its role: ", STATUS)),
     ObstacleKind.DESTINATION: (
         "the destination fails",
         Advice("repair the destination or make room there. If BACKUP_TO or its login is wrong, correct it, and: ", UP),
@@ -134,7 +137,7 @@ def described(picture: Picture) -> BackupStatus | None:
         point = PointStatus(last.number, at, reading.age(at) or 0.0, last.place, last.is_local, gaps, also_on)
     reach_seconds, replay_words = _replay_log(picture)
     return BackupStatus(
-        _summary(reading, point) + replay_words,
+        _summary(reading, point) + _site_words(reading) + replay_words,
         age_seconds=reading.age(facts.newest_at),
         messages_age_seconds=reading.age(facts.newest_messages_at),
         every_seconds=record.every_seconds if record else None,
@@ -143,7 +146,25 @@ def described(picture: Picture) -> BackupStatus | None:
         obstacle=record.obstacle.kind if record and record.obstacle else None,
         oldest_point_age_seconds=reading.age(record.oldest_at) if record else None,
         replay_reach_seconds=reach_seconds,
+        standby_behind_seconds=_standby_behind_seconds(reading),
     )
+
+
+def _standby_behind_seconds(reading: _Reading) -> float | None:
+    standby = reading.facts.points and reading.facts.points.standby
+    return round(max(0.0, reading.read_at - standby.at), 1) if standby and standby.at else None
+
+
+def _site_words(reading: _Reading) -> str:
+    """Return the clauses on a serving site's standby, and on a destination that cannot say which site serves."""
+    record, words = reading.facts.points, ""
+    if record and record.last and (seconds := _standby_behind_seconds(reading)) is not None:
+        words += f"; the standby is {duration(seconds)} behind"
+    if record and record.last and not record.last.is_local:
+        is_failing = record.obstacle is not None and record.obstacle.kind == ObstacleKind.DESTINATION
+        if is_failing or reading.read_at - record.renewed_at > SILENT_SECONDS:
+            words += "; this site cannot tell whether another has taken over"
+    return words
 
 
 def _replay_log(picture: Picture) -> tuple[int | None, str]:
@@ -175,6 +196,8 @@ def _summary(reading: _Reading, point: PointStatus | None) -> str:
         sole = f"; host {sole_host} has earlier ones that are not copied" if sole_host else ""
         return f"last restore point {duration(point.age_seconds)} ago, {place}{lacking}{reach}{sole}"
     if facts.points is not None:
+        if facts.points.obstacle and facts.points.obstacle.kind == ObstacleKind.CLOSED:
+            return "this site makes no restore points while it does not serve"
         cause = f": {_cause(reading, facts.points)[0]}" if facts.points.obstacle else ""
         return f"no restore point yet{cause}"
     if facts.at is None:
@@ -209,6 +232,11 @@ def risks(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
     reading = _reading(picture)
     if reading is None:
         return
+    if picture.closed_phase not in ("", ASKING):
+        yield from dict.fromkeys((RiskKind.BACKUP, *POINT_RISKS)).items()
+        yield RiskKind.STANDBY, _of_standby(reading) if picture.closed_phase == SiteRole.STANDBY else None
+        return
+    yield RiskKind.STANDBY, sites.risk_seen_by_serving_site(reading.facts.points)
     if reading.facts.newest_at is not None:
         yield RiskKind.BACKUP, _overdue(reading, reading.facts.newest_at)
     yield RiskKind.BACKUP_FAILURE, _failed(reading.facts)
@@ -224,6 +252,13 @@ def risks(picture: Picture) -> Iterator[tuple[RiskKind, Risk | None]]:
         is_spread = _has_several_hosts(picture)  # With all members on one host, no second is expected to copy points.
         yield RiskKind.POINT_COPIES, (_uncopied(reading, record) or _left_behind(record)) if is_spread else None
     yield RiskKind.POINT_ROOM, _cramped(record)
+
+
+def _of_standby(reading: _Reading) -> Risk | None:
+    record = reading.facts.points
+    # The service sets `since` at each step that succeeds.
+    is_stuck = record is not None and reading.read_at - record.since > sites.LATE_SECONDS
+    return sites.risk_seen_by_standby(record, _cause(reading, record) if record and is_stuck else None)
 
 
 def _overdue(reading: _Reading, newest_at: float) -> Risk | None:

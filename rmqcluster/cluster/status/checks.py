@@ -61,7 +61,7 @@ def postgres(picture: Picture) -> Iterator[Note]:
         is_service = picture.cluster_kind is ClusterKind.SWARM
         advice = SHOW_POSTGRES if is_service else "see the log of PostgreSQL, as the cluster does not repair a database"
         yield Note(f"postgres: {shown(health.postgres)}", outlook, advice, restarts_fix=True)
-    if lost_at := health.lost_at:
+    if (lost_at := health.lost_at) and not picture.closed_phase:
         yield Note(
             f"postgres: started EMPTY at {shown(lost_at)}; earlier tasks and definitions are gone",
             "new tasks run; a restore replaces them",

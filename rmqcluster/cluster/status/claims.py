@@ -28,7 +28,7 @@ def claims_of(picture: Picture) -> Claims:
     has_bad_listener = any(
         accepts_logins(member.logins) and not admits_all_clients(member.logins) for member in members
     )
-    can_connect = bool(serving) and not has_bad_listener
+    can_connect = bool(serving) and not has_bad_listener and not picture.closed_phase
     can_consume = can_connect and _were_vhosts_seen_to_serve(picture)
     return Claims(
         serving=serving,

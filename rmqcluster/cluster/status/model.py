@@ -237,6 +237,7 @@ class BackupStatus:
     obstacle: str | None  # the `ObstacleKind` that has stopped the last attempt
     oldest_point_age_seconds: float | None = None  # how far back the points reach
     replay_reach_seconds: int | None = None  # how far back the replay log does
+    standby_behind_seconds: float | None = None  # the age of the newest point that the standby has followed
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,6 +295,7 @@ class Status:
     backups: BackupStatus | None = None
     notifies: bool | None = None  # whether notifications have a receiver
     unfinished_rollout: str | None = None  # describes the last rollout, if that has stopped half-way
+    closed: str | None = None  # the role of a site that admits no application, or `asking`
 
     @property
     def exit_code(self) -> ExitCode:
@@ -346,6 +348,7 @@ class Status:
             "risks": [{"kind": kind.value, "text": risk.text} for kind, risk in self.risks.items() if risk],
             "notifies": self.notifies,
             "unfinished_rollout": self.unfinished_rollout,
+            "closed": self.closed,
         }
 
 

@@ -16,6 +16,7 @@ from rmqcluster.cluster.core.progress import COPY, WorkProgress, without_duplica
 from rmqcluster.cluster.core.queues.facts import LASTING_SECONDS
 from rmqcluster.cluster.core.queues.plugin_data import PluginData
 from rmqcluster.cluster.core.queues.single_copies import SingleCopies
+from rmqcluster.cluster.core.sites import SiteRole
 from rmqcluster.cluster.core.versions import pending_flags
 from rmqcluster.cluster.status.format import in_full, name, short_name, shown
 from rmqcluster.cluster.status.members import describe_members, known_views
@@ -73,6 +74,13 @@ class Picture:
         """Whether the cluster is waiting for the operator's consent to its adoption."""
         announced = self.sources.store.announcements if self.sources.store else {}
         return is_pending({**self.sources.reports, **announced}.values())
+
+    @property
+    def closed_phase(self) -> str:
+        """The phase in which the members admit no application, or "" unless all that tell have such a one."""
+        announced = self.sources.store.announcements if self.sources.store else self.sources.reports
+        phases = sorted({said.site_phase for said in announced.values()} - {""})
+        return "" if SiteRole.SERVING in phases else next(reversed(phases), "")
 
     @property
     def unconverted(self) -> frozenset[str]:

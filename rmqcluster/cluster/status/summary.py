@@ -27,6 +27,7 @@ from rmqcluster.cluster.status import (
     progress,
     risks,
     single_copies,
+    sites,
     tasks,
     warnings,
 )
@@ -40,6 +41,7 @@ from rmqcluster.cluster.status.picture import Note, Picture, picture_of
 
 # The operator reads the notes in the order of these checks.
 CHECKS: tuple[Callable[[Picture], Iterator[Note]], ...] = (
+    sites.notes,
     notices.change,
     notices.unfinished,
     notices.pending,
@@ -197,6 +199,7 @@ def summarise(sources: Sources) -> Status:
         not_whole=_not_whole(picture, verdict, problems),
         change=shown(picture.change.text) if picture.change else None,
         unfinished_rollout=picture.unfinished_rollout,
+        closed=picture.closed_phase or None,
         versions=frozenset(picture.versions.values()),
         pending_flags=picture.pending_flags,
         unconverted=picture.unconverted,
@@ -268,6 +271,9 @@ def _headline(picture: Picture, verdict: Verdict, claims: Claims) -> str:
     count = f"{len(claims.open_members)} of {picture.total}"
     verb = "run" if claims.doubt else "serve"
     doubt = f" {claims.doubt}" if claims.doubt else ""
+    if picture.closed_phase and verdict in (Verdict.HEALTHY, Verdict.DEGRADED):
+        known = backups.described(picture)
+        return sites.headline(picture, known.standby_behind_seconds if known else None)
     if picture.serving >= picture.needed and (login_headline := logins.headline(picture)):
         return f"{verdict.name}  {login_headline}"
     if picture.cut_off:

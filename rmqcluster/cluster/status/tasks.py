@@ -48,7 +48,7 @@ def notes(picture: Picture) -> Iterator[Note]:
     """
     health = picture.sources.tasks
     report = health.report
-    if report is None:
+    if report is None or picture.closed_phase:
         return
     if report.state is TaskState.WORKERS_STOPPED and report.has_lasted:
         yield Note(f"tasks: {tasks_word(health)}", harmless=True)

@@ -36,6 +36,7 @@ from rmqcluster.cluster.core.queues.single_copies import AtRisk, MemberCount, On
 from rmqcluster.cluster.core.remarks import RemarkPart, read_blocker, read_hold, read_note
 from rmqcluster.cluster.core.replay_log import ReplayLogState
 from rmqcluster.cluster.core.risks import BackupFacts, TlsState
+from rmqcluster.cluster.core.sites import StandbyNews
 
 NAMES_LIMIT = 256  # the most node names that are read: a cluster's members, with room for other nodes
 NUMBER_LIMIT = 10**12  # the highest epoch or sequence number; Lua counts exactly up to here
@@ -248,6 +249,7 @@ points = record(
         _obstacle: "obstacle",
         _answer: "answer",
         point_copy: "copy",
+        record(StandbyNews, {}, {seconds: "at quiet_seconds", remark: "trouble"}): "standby",
         number: "read_messages",
         flag: "is_cramped is_yielding is_offered",
         remark: "expiry_failure used_takeover",
@@ -283,6 +285,7 @@ _ANNOUNCEMENT = record(
     {
         flag: "drained adopting answers crash_loop cannot_boot accepted_damage was_killed_before notifies",
         text: "trouble held_kind origin applications damage pending_version release unfinished_rollout",
+        partial(text, characters=40): "site_phase",
         record(DiskHealth, {word: "state", text: "path error"}, {word: "shortage"}): "disk_health",
         word: "seen_cluster_id accepted_rabbitmq",
         number: "size inspected_seconds generation restart_seconds",

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 
 from rmqcluster.base import atomic
-from rmqcluster.base.config import env_file, files, private_files
+from rmqcluster.base.config import env_file, files, private_files, table
 from rmqcluster.base.config.private_files import Private
 from rmqcluster.base.text import printable
 from rmqcluster.deploy.backups.keys import KEY_FILE, POINTS_KEY_FILE, BackupKey
@@ -19,6 +19,10 @@ from rmqcluster.errors import CommandFailed, ConfigurationError, OperationRefuse
 
 ENV = ".env"
 OUTSIDE = "outside-files"
+# While a directory has one of these files, its stack is deployed without the user's own services.
+RESTORE_MARK = ".restore-unfinished"
+STANDBY_MARK = ".standby"
+SERVER_ADDRESSES = (table.REDIS_URL, table.REDIS_HOST, table.DATABASE_URL, table.POSTGRES_HOST)
 FILE_BYTES_MAX = 64 * files.MIB
 IN_FOLDER_BYTES_MAX = files.MIB  # far more than a certificate or a secret has
 

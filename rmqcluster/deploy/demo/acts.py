@@ -23,6 +23,8 @@ from rmqcluster.broker.definitions.translation import OLDEST as OLDEST_FOR_QUORU
 from rmqcluster.broker.node.unclean_stop import UncleanMark, killed_in_words
 from rmqcluster.broker.version import Scripts, find_scripts
 from rmqcluster.cluster.core.versions import is_older, turned_off
+from rmqcluster.deploy.backups.cluster_files import ENV, ClusterFiles
+from rmqcluster.deploy.backups.keys import BackupKeys, ensure_keys
 from rmqcluster.deploy.demo import (
     backups,
     layout,
@@ -52,6 +54,7 @@ LOSS_SECONDS = 20.0  # how long `kill` waits for the other members to notice
 # How long to wait for a member that is held. It is short, because that member may need another one, which cannot
 # be started while this command holds the lock.
 HELD_SECONDS = 10.0
+SavedDemo = tuple[ClusterFiles, BackupKeys]  # another demo's files, and the keys of its points
 
 
 @contextmanager
@@ -95,6 +98,7 @@ def up(
     quorum_vhosts: str | None = None,
     settings: passed_on.Values | None = None,
     backup_settings: backups.Values | None = None,
+    saved: SavedDemo | None = None,
 ) -> DemoState:
     """Create and start a new demo, and wait until all members serve.
 
@@ -111,12 +115,13 @@ def up(
     if refusal := named_version.refusal(scripts.version, version_naming.advice(scripts, choice, settings or {})):
         raise OperationRefused(f"refused, nothing was changed: {refusal}")
     demo = create(link, size or DEFAULT_SIZE, owner, {}, scripts)
+    first_settings = _adopt_files(demo, saved, owner) if saved else passed_on.OF_NEW_DEMO
     if quorum_vhosts is None:
         is_too_old = scripts.version is not None and is_older(scripts.version, OLDEST_FOR_QUORUM)
         quorum_vhosts = "" if is_too_old else "all"
     demo = setups.pinned(replace(demo, quorum_vhosts=quorum_vhosts), owner)
     for holder in (None, *demo.nodes):  # None stands for the demo's wanted settings
-        passed_on.write(demo.settings_directory(holder), {**passed_on.OF_NEW_DEMO, **(settings or {})}, owner)
+        passed_on.write(demo.settings_directory(holder), {**first_settings, **(settings or {})}, owner)
     backups.store(demo, backup_settings or {})
     demo = tls.from_the_start(demo, mode, owner)
     say(f"a new demo of {demo.size} nodes in {demo.directory}, with {scripts}")
@@ -129,6 +134,20 @@ def up(
     if with_tasks:
         demo = tasks.start(demo, owner, say)
     return backups.start(demo) if backups.companions(demo, backups.stored(demo)) else demo
+
+
+def _adopt_files(demo: DemoState, saved: SavedDemo, owner: Owner) -> passed_on.Values:
+    """Give a demo that has never run the secrets, certificates and files of another, and return that one's settings."""
+    files, keys = saved
+    for name, file in files.files.items():
+        if name != ENV:
+            path = demo.directory / name
+            if not path.parent.exists():
+                layout.make_directory(path.parent, owner, 0o755 if path.parent.name == "tls" else 0o700)
+            layout.write(path, file.content, owner, 0o644 if file.is_public else 0o600)
+    ensure_keys(demo.directory, keys)
+    services.write_redis_configuration(demo, demo.secret_file("redis").read_text().strip(), owner)
+    return passed_on.read(demo.settings_directory())
 
 
 def is_running(demo: DemoState) -> bool:

@@ -69,6 +69,7 @@ class DemoRequest:
     remove_leftovers: bool = False
     settings: passed_on.Values = field(default_factory=dict, repr=False)
     backup_settings: backups.Values | None = field(default=None, repr=False)  # None unless the command is `up`
+    saved: acts.SavedDemo | None = field(default=None, repr=False)  # for a new demo that is another's standby
 
 
 def first_plan(request: DemoRequest) -> RolloutPlan:

@@ -36,6 +36,7 @@ ROWS: tuple[table.Setting[Any], ...] = (
     table.COPY_RESULTS,
     table.REPLICAS_MAX,
     table.REPLAY_HOURS,
+    table.FOUND_AS_STANDBY,
     table.ACCEPTED_RABBITMQ,
 )
 # The values with which a new demo starts, unless the user gives others.

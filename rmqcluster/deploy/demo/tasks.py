@@ -25,7 +25,7 @@ from rmqcluster.base.process.procfs import ProcessId
 from rmqcluster.base.process.programs import run
 from rmqcluster.base.retry import Retry
 from rmqcluster.base.text import Say
-from rmqcluster.deploy.demo import layout, proc, services, state, tls
+from rmqcluster.deploy.demo import layout, proc, services, state, tls, watch
 from rmqcluster.deploy.demo.layout import Owner
 from rmqcluster.deploy.demo.state import APP_ROLE, HOST, MARKER, DemoApp, DemoState, ServiceState
 from rmqcluster.deploy.demo.tcp_ports import free_ports
@@ -139,7 +139,7 @@ def start(
         def workers_have_reported() -> bool:
             check_running(demo, names)
             query = "select id from worker where seen_at > now() - interval '5 seconds'"
-            return len(client.rows(query)) >= len(set(names) & set(WORKERS))
+            return len(client.rows(query)) >= len(set(names) & set(WORKERS)) or watch.is_closed(demo)
 
         if not Retry(SECONDS, POLL_SECONDS).until(workers_have_reported):
             raise NotRunning(with_logs(demo, names, f"the workers are not heard of within {SECONDS:g} s"))

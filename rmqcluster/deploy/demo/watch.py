@@ -78,6 +78,11 @@ def read_report(node: NodeState) -> MemberReport | None:
     return MemberReport(document, rows[0] if rows else {})
 
 
+def is_closed(state: DemoState) -> bool:
+    """Tell whether a member says that this site admits no application, and so no worker."""
+    return any(report.document.get("closed") for node in state.nodes if node.is_up and (report := read_report(node)))
+
+
 def lets_admin_in(state: DemoState, node: NodeState) -> bool:
     """Tell whether the administrator can log in and see the stamp, which provisioning writes last.
 

@@ -88,6 +88,7 @@ class Agent:
         self.tls_state: Callable[[], TlsState | None] = lambda: None
         self.parse_backups: Callable[[str, str], BackupFacts | None] = lambda _backup, _points: None
         self.login_checks: Callable[[], tuple[LoginCheck, ...] | None] = lambda: None
+        self.site_phase: Callable[[], str] = lambda: ""
         self.replay_log: Callable[[], ReplayLogState | None] = lambda: None
         self.disk_health: Callable[[bool], DiskHealth | None] = lambda _is_broker_down: None
         self.follow_installation: Callable[[], str | None] = lambda: None
@@ -290,6 +291,7 @@ class Agent:
             announcing.announcement(observation, decision, self._identity, self._notes(observation), troubles),
             tls=self.tls_state(),
             replay_log=self.replay_log(),
+            site_phase=self.site_phase(),
             ineffective=memory.ineffective_actions(),
         )
         announcement = replace(announcement, logins=self.login_checks(), pending_version=self._pending_version)

@@ -10,6 +10,7 @@ from rmqcluster.cluster.core.hosts import host_name
 from rmqcluster.cluster.core.logins import NOT_CHECKED_YET, accepts_logins, keeps_clients_out
 from rmqcluster.cluster.core.model import BrokerPhase, Decision
 from rmqcluster.cluster.core.records import Snapshot
+from rmqcluster.cluster.core.sites import SiteRole
 from rmqcluster.cluster.rules.tables import MEMBER_RULES, MONITOR_RULES
 from rmqcluster.cluster.rules.why_not import why_not
 from rmqcluster.cluster.status.format import shown
@@ -41,6 +42,13 @@ def readyz(context: Context) -> Answer:
     """Answer 200 if clients may connect to this member and stay, and otherwise 503 with the reason."""
     trouble = _not_ready(context)
     return Answer(503, TEXT, f"not ready: {trouble}\n") if trouble else Answer(200, TEXT, "ready\n")
+
+
+def serving(context: Context) -> Answer:
+    """Answer 200 if this member is ready and its site admits applications, and otherwise 503 with the reason."""
+    phase = context.snapshot.said.site_phase if context.snapshot else ""
+    trouble = _not_ready(context) or ("" if phase == SiteRole.SERVING else f"this site is {phase or 'starting'}")
+    return Answer(503, TEXT, f"not serving: {shown(trouble)}\n") if trouble else Answer(200, TEXT, "serving\n")
 
 
 def for_proxy(context: Context) -> ProxyAdmission:

@@ -26,7 +26,7 @@ ASKS_FOR_TOKEN = "this takes the secret of RMQCLUSTER_HTTP_TOKEN, as a header: A
 ASKS_FOR_PASSWORD = "log in with any name; the password is the secret of RMQCLUSTER_HTTP_TOKEN\n"  # noqa: S105
 STRANGER = "web pages of other origins may not use this\n"
 REFUSALS = (400, 401, 403, 409, 503)  # the error statuses of every route that changes something
-HEALTH_CHECKS = ("/livez", "/readyz", WITNESS_PATH)  # what proxies and Docker ask, which cannot log in
+HEALTH_CHECKS = ("/livez", "/readyz", "/serving", WITNESS_PATH)  # what proxies and Docker ask, which cannot log in
 LOG_IN = Answer(401, TEXT, ASKS_FOR_PASSWORD, (("WWW-Authenticate", 'Basic realm="rmqcluster", charset="UTF-8"'),))
 
 
@@ -49,6 +49,7 @@ NODE = Parameter("node", "the member: its node name, its host or its number", re
 TABLE = (
     Route("/livez", health.livez, "is the supervisor's loop alive?", TEXT, str, (503,)),
     Route("/readyz", health.readyz, "may clients connect to this member?", TEXT, str, (503,)),
+    Route("/serving", health.serving, "the same, and is its site the one that serves?", TEXT, str, (503,)),
     Route(
         WITNESS_PATH,
         health.dropped,

@@ -81,6 +81,7 @@ STATUS = {
     "risks": [{"kind": RiskKind, "text": str}],
     "notifies": bool | None,
     "unfinished_rollout": str | None,
+    "closed": str | None,
 }
 DISK = {"cluster_id": str | None, "generation": int | None, "generations": dict[str, int]}
 CONFIG = dict[str, str | None]

@@ -36,6 +36,7 @@ _RISK_TITLES = {
     RiskKind.POINT_ROOM: "restore points lack room",
     RiskKind.POINT_EXPIRY: "restore points do not expire",
     RiskKind.POINT_COPIES: "restore points are on one host",
+    RiskKind.STANDBY: "the standby is not ready",
     RiskKind.VERSION: "protections are off",
     RiskKind.SINGLE_COPIES: "messages have one copy",
 }

@@ -100,6 +100,7 @@ from rmqcluster.supervisor.run.links import LinkService
 from rmqcluster.supervisor.run.loss_watch import LossWatch
 from rmqcluster.supervisor.run.notifier import Notifier
 from rmqcluster.supervisor.run.replay_log import CheckpointWatch, ReplayLogKeeper
+from rmqcluster.supervisor.run.site_watch import SiteWatch
 from rmqcluster.supervisor.run.start import failure_recorded, settle_cookie
 
 JOURNAL_SECONDS = 0.4  # how long the log may take to flush at exit; a part of `budget.RESERVE_SECONDS`
@@ -297,7 +298,7 @@ def _run(site: Site, python: Interpreter) -> int:
     steppers = _steppers(site, store, worker, prober, watcher) + _disk_steppers(site, agent) + history.steppers
     steppers += [*_name_and_certificate_steppers(site, agent), _link_stepper(site, agent, ctl, broker)]
 
-    steppers += _replay_steppers(site, agent, ctl)
+    steppers += [*_replay_steppers(site, agent, ctl), _site_stepper(site, agent, ctl)]
     workload = _workload_watch(site, agent, ctl, store)
     steppers.append(Stepper("workload", workload.step, site.journal))
     janitor_watch = _janitor_watch(site, ctl, worker)
@@ -413,10 +414,18 @@ def _disk_steppers(site: Site, agent: Agent) -> list[Stepper]:
     return [Stepper("disk", probe.step, site.journal), files_stepper]
 
 
-def _replay_steppers(site: Site, agent: Agent, ctl: Ctl) -> list[Stepper]:
-    def observed() -> Observation | None:
-        return agent.snapshot.observation if agent.snapshot else None
+def _observed(agent: Agent) -> Observation | None:
+    return agent.snapshot.observation if agent.snapshot else None
 
+
+def _site_stepper(site: Site, agent: Agent, ctl: Ctl) -> Stepper:
+    watch = SiteWatch(ctl.read_json, partial(_observed, agent))
+    agent.site_phase = watch.phase
+    return Stepper("site", watch.step, site.journal)
+
+
+def _replay_steppers(site: Site, agent: Agent, ctl: Ctl) -> list[Stepper]:
+    observed = partial(_observed, agent)
     keeper = ReplayLogKeeper(site.settings, site.volume, observed)
     checkpoints = CheckpointWatch(keeper, CheckpointWriter(ctl.read_json), observed)
     agent.replay_log = checkpoints.state

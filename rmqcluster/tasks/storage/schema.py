@@ -96,6 +96,8 @@ DEFINITIONS = """(
 # The leader locks `scheduler` first, so whoever locks all tables must use this order to avoid a deadlock.
 TABLES = ("scheduler", "definition", "task", "attempt", "history", "audit", "worker", "dead_letter", *SIDE_TABLES)
 LANDMARK = "scheduler.database"  # an exchange that exists once the cluster has had a task database
+SITE_TRIGGER = "rmqcluster_site_is_closed"  # refuses submissions; see `backups/sites/task_database.py`
+OPEN_TO_SUBMISSIONS = f"drop function if exists {SITE_TRIGGER} cascade;"
 
 # Rights on columns cannot limit the values that a role writes, so these triggers do. They apply to roles without
 # a right on the whole table, and are created only once `roles` has created the function `task_refuse`.

@@ -7,6 +7,7 @@ import time
 
 from tests.backups.sim.ledger import Violation
 from tests.backups.sim.seeds import run_seed
+from tests.backups.sim.sites import run_sites
 
 
 def main() -> int:
@@ -14,15 +15,16 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="replay this seed")
     parser.add_argument("--seeds", type=int, default=1000)
     parser.add_argument("--from", type=int, default=0, dest="first")
+    parser.add_argument("--sites", action="store_true", help="simulate two sites")
     arguments = parser.parse_args()
     is_replay = arguments.seed is not None
     seeds = [arguments.seed] if is_replay else range(arguments.first, arguments.first + arguments.seeds)
-    failed = 0
+    run, failed = run_sites if arguments.sites else run_seed, 0
     gc.freeze()
     gc.set_threshold(100_000)
     for seed in seeds:
         try:
-            run_seed(seed, (lambda line: print(line, file=sys.__stdout__)) if is_replay else lambda _: None)
+            run(seed, (lambda line: print(line, file=sys.__stdout__)) if is_replay else lambda _: None)
         except Violation as violation:
             failed += 1
             print(f"seed {seed}: {violation if is_replay else str(violation).splitlines()[0][:200]}", flush=True)

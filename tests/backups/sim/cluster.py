@@ -1,6 +1,7 @@
 """A cluster in memory. Its quorum queues have logs, and it answers what the Erlang in a broker would."""
 
 import json
+import math
 import random
 from collections import deque
 from collections.abc import Callable
@@ -42,6 +43,8 @@ class Cluster:
         self.point_request = ""
         self.classic_messages: int | None = 0  # of the queue CLASSIC; None while its member is dead
         self.is_reachable = True
+        self.site: dict | None = None  # its state; None if it has no gate
+        self.asking_until = -math.inf
         self.skew_seconds = 0.0
         self.places_losses = True  # The detector of an earlier release knows neither replicas nor indexes.
         self.lag_seconds = 0.0  # until the detector reports a loss
@@ -55,6 +58,46 @@ class Cluster:
 
     def clock(self) -> float:
         return self._true_seconds() + self.skew_seconds
+
+    @property
+    def role(self) -> str:
+        return (self.site or {}).get("role", "serving")
+
+    @property
+    def is_asking(self) -> bool:
+        return self.role == "serving" and self._true_seconds() < self.asking_until
+
+    @property
+    def admits_applications(self) -> bool:
+        return self.is_reachable and self.role == "serving" and not self.is_asking
+
+    def swap_site(self, state: dict) -> dict | None:
+        if state["serial"] != self.site.get("serial", 0):
+            return None
+        self.site = json.loads(json.dumps(state)) | {"serial": state["serial"] + 1}
+        self.asking_until = self.asking_until if self.role == "serving" else -math.inf
+        return self.site
+
+    def remove(self, role: str, rows: list) -> None:
+        self._require_role(role)
+        for section, row in rows:
+            if section == "queues":
+                self.queues.pop(row["name"], None)
+            else:
+                self.rows[section] = [
+                    old for old in self.rows[section] if identity(section, old) != identity(section, row)
+                ]
+
+    def empty(self, role: str) -> None:
+        self._require_role(role)
+        self.classic_messages = 0
+        for queue in self.queues.values():
+            queue.index += 1
+            queue.ready = []
+
+    def _require_role(self, role: str) -> None:
+        if role != self.role:
+            raise BrokerUnavailable("the site has another role")
 
     def declare(self, name: str) -> Queue:
         return self.queues.setdefault(name, Queue(self._rng.getrandbits(32)))

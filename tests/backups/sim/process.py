@@ -9,7 +9,10 @@ from typing import TYPE_CHECKING
 from rmqcluster.backups.service import access
 from rmqcluster.backups.service.loop import BackupService
 from rmqcluster.base.config.settings import Secret
+from rmqcluster.broker.node.site_gate import state_from
+from rmqcluster.cli.maintain.backup_site import site_of
 from rmqcluster.cluster.core.points import PointsRecord
+from rmqcluster.cluster.core.sites import SiteReading
 from rmqcluster.cluster.store import codec, fields
 from rmqcluster.deploy.backups.keys import Undecryptable
 from tests.backups.sim.cluster import Brokers, Cluster
@@ -110,6 +113,15 @@ class Access(access.BrokerAccess):
 
     def point_request(self):
         return self._process.brokers.reached("read the request").point_request
+
+    def site_reading(self):
+        if self._process.cluster.site is None:
+            return None
+        cluster = self._process.brokers.reached("read the site")
+        return SiteReading(state_from(cluster.site), cluster.is_asking, cluster.role != "serving")
+
+    def site(self):
+        return site_of(self._process.world.deployment(self._process))
 
     def swap(self, expected, record):
         cluster = self._process.brokers.reached("swap")

@@ -2,6 +2,7 @@
 
 import inspect
 import io
+import math
 import random
 import sys
 from collections.abc import Callable, Iterator
@@ -175,7 +176,9 @@ class World:
             others = self.network.peers(process)
             with self._as(process):
                 copying = copies.VolumeCopies(settings, others, way.needed_stamps, lambda: self.now)
-        new_maker = partial(maker.PointMaker, settings, way, lambda: None, copying and copying.fit_aside)
+        new_maker = partial(
+            maker.PointMaker, settings, way, lambda: None, copying and copying.fit_aside, lambda: self.now
+        )
         process.service = BackupService(settings, way, turn, new_maker, lambda: self.now, copying)
         self.instances.append(process)
         return process
@@ -269,7 +272,7 @@ class World:
         holder = SimpleNamespace(node=NODE, backups=facts, inspected_seconds=0)
         members = {host: SimpleNamespace(host=host, replay_log=None) for host in self.network.hosts}
         store = SimpleNamespace(written={NODE: self.true_seconds()}, announcements=members)
-        picture = SimpleNamespace(coordinator=holder, sources=SimpleNamespace(store=store))
+        picture = SimpleNamespace(closed_phase="", coordinator=holder, sources=SimpleNamespace(store=store))
         return status.described(picture), {kind: risk for kind, risk in status.risks(picture) if risk}
 
     def _inspect(self, cluster: Cluster):
@@ -283,7 +286,7 @@ class World:
         output, code, before = io.StringIO(), None, len(process.cluster.written)
         with redirect_stdout(output), redirect_stderr(output), self._as(process):
             try:
-                code = command(self._deployment(process))
+                code = command(self.deployment(process))
             except RmqclusterError as error:
                 code = int(error.exit_code)
                 output.write(str(error))
@@ -302,7 +305,7 @@ class World:
             process.is_busy = False
             self._running.pop()
 
-    def _deployment(self, process: Process) -> SimpleNamespace:
+    def deployment(self, process: Process) -> SimpleNamespace:
         def ask(request, operator=None):
             if isinstance(request, message_requests.BackupMessagesRequest):
                 return message_requests._VERBS[request.verb](process.brokers, request.argument, operator)
@@ -314,6 +317,11 @@ class World:
                 "declare": lambda: cluster.import_rows(request.argument),
                 "plugins": lambda: ["rabbitmq_shovel"],
                 "losses": lambda: brokers.REQUESTS["losses"](cluster, None),
+                "site": lambda: cluster.site,
+                "swap_site": lambda: cluster.swap_site(request.argument),
+                "admit": lambda: setattr(cluster, "asking_until", -math.inf),
+                "remove": lambda: cluster.remove(**request.argument),
+                "empty": lambda: cluster.empty(request.argument),
             }
             return {"answer": answers[request.verb]()}
 

@@ -162,7 +162,11 @@ class Point:
     def dump(self) -> Iterator[bytes]:
         if self.tasks is None:
             raise CommandFailed(f"{self} has no task database")
-        yield from self.tasks.dump(self._blob_reader(self.tasks.blobs()))
+        yield from self.tasks.dump(self.tasks_reader())
+
+    def tasks_reader(self) -> Callable[[Blob], bytes]:
+        """Return the function that reads the blobs of the task database."""
+        return self._blob_reader(self.tasks.blobs() if self.tasks else ())
 
     def _blob_reader(self, blobs: Iterable[Blob]) -> Callable[[Blob], bytes]:
         return BlobReader(self._reader, list(by_pack(blobs, self.packs))).read

@@ -69,6 +69,10 @@ class PointWriter:
         """Have the next `begin` miss this point if it is gone, unless another writer has added a later one."""
         self._expected.add(number)
 
+    def forget_expected(self) -> None:
+        """Miss no point at the next `begin`, because another site may expire them until then."""
+        self._expected = set()
+
     def begin(self, listing: PointListing | None = None, cluster_id: str = "") -> Draft:
         """Begin the next point. Any earlier draft, also one of another process, can no longer be completed.
 

@@ -273,6 +273,7 @@ links(Readings, Running) ->
         || {{Type, VHost, Name}, LinkStates} <- lists:sort(maps:to_list(States)),
            [_ | _] = Reasons <- [[State || State <- LinkStates, State =/= running]],
            {Reason, Reply} <- [lists:max(Reasons)],
+           persistent_term:get('rmqcluster_site_phase', serving) =:= serving,  % A closed site stops them all.
            Type =:= federation orelse not lists:member(running, LinkStates)], rows_max()).
 
 %% Returns the federation links that should exist but have no status. A link may run on any member, so this is [] unless

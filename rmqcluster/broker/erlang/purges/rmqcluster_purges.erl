@@ -194,8 +194,10 @@ last_purge(RaName) ->
     end).
 
 %% Keeps a loss and tells the other brokers of it, unless it is part of the normal course of things.
+%% What a site deletes while it becomes or is the standby is a copy of what the serving site has.
 report(Loss, State) ->
-    is_routine(Loss, State) orelse begin
+    IsCopy = lists:member(persistent_term:get('rmqcluster_site_phase', serving), [emptying, standby]),
+    IsCopy orelse is_routine(Loss, State) orelse begin
         keep(Loss),
         [erlang:send({rmqcluster_purges, Node}, {losses, [Loss]}, [noconnect, nosuspend]) || Node <- nodes()]
     end.

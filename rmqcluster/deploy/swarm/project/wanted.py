@@ -30,6 +30,7 @@ from rmqcluster.broker.conf.operator_conf import ConfSetting, written_in
 from rmqcluster.broker.conf.plugin_listeners import STREAM
 from rmqcluster.broker.definitions import task_topology
 from rmqcluster.deploy.backups import service_setup
+from rmqcluster.deploy.backups.cluster_files import RESTORE_MARK, SERVER_ADDRESSES, STANDBY_MARK
 from rmqcluster.deploy.rollout.tls import TlsStage, parse_stage
 from rmqcluster.deploy.swarm.compose import members, normal_form, stack_contents, stack_file, stack_rules
 from rmqcluster.deploy.swarm.compose.interpolation import filled_from, is_secret
@@ -78,7 +79,6 @@ SINGLE_HOST_PLACEMENTS = dict.fromkeys(
 # A variable that only looks like a secret is not hidden if its value has fewer characters, as in USE_TOKEN=1:
 # such a value occurs in too much other text.
 SECRET_MIN = 6
-_SERVER_ADDRESSES = (table.REDIS_URL, table.REDIS_HOST, table.DATABASE_URL, table.POSTGRES_HOST)
 
 
 @dataclass(frozen=True)
@@ -93,7 +93,6 @@ class Project:
     warnings: tuple[str, ...] = ()
     tls: TlsSetup | None = None  # depends on what is deployed, so `deploy.tls.settled` fills it in later
     backups: StackBackups | None = None  # likewise, by `deploy.backups.settled`
-    holds_back_applications: bool = False  # `render` leaves out the `application_services`.
 
     @property
     def stack(self) -> str:
@@ -175,9 +174,15 @@ class Project:
         services = self._outline.stack["services"]
         own = [name for name, service in services.items() if not stack_file.role(service)]
         environments = [self.variables, *(services[name]["environment"] for name in services.keys() - own)]
-        addresses = [str(each.get(setting.name) or "") for each in environments for setting in _SERVER_ADDRESSES]
+        addresses = [str(each.get(setting.name) or "") for each in environments for setting in SERVER_ADDRESSES]
         hosts = {host for address in addresses for host in re.findall(r"(?:^|//|[@,])([\w.-]+)", address)}
         return own if hosts.isdisjoint([*own, *(f"{self.stack}_{name}" for name in own)]) else []
+
+    @property
+    def held_back_services(self) -> list[str]:
+        """The `application_services` that `render` leaves out, because the site does not serve yet."""
+        is_held = any((self.directory / mark).exists() for mark in (RESTORE_MARK, STANDBY_MARK))
+        return self.application_services if is_held else []
 
     def having(self, more: Mapping[str, str]) -> "Project":
         """Return a copy of the project with these variables added or replaced."""
@@ -315,7 +320,7 @@ class Project:
         self._wire_protocols(wired)
         if self.has_proxy and brokers(stack):
             self._wire_proxy(wired)
-        for name in self.application_services if self.holds_back_applications else ():
+        for name in self.held_back_services:
             del stack["services"][name]
         return wired
 
