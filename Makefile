@@ -213,8 +213,8 @@ bench: setup ## measure on this machine and write bench/results.md
 sim: tools ## run seeded fault schedules in virtual time (SEEDS=1000 FROM=0), or replay one with its trace (SEED=17, or SCENE=kept,blank,old/none/kept)
 	@$(PYTHON) -m tests.sim $(if $(SCENE),--scene '$(SCENE)',$(if $(SEED),--seed '$(SEED)',--seeds '$(SEEDS)' $(if $(FROM),--from '$(FROM)')))
 
-sim-backups: tools ## the same for restore points: traffic, losses, restores, wrong clocks and a failing destination (SEEDS=1000 FROM=0, or SEED=17)
-	@$(PYTHON) -m tests.backups.sim $(if $(SEED),--seed '$(SEED)',--seeds '$(SEEDS)' $(if $(FROM),--from '$(FROM)'))
+sim-backups: tools ## the same for restore points: traffic, losses, restores, wrong clocks and a failing destination (SEEDS=1000 FROM=0, or SEED=17; SITES=1 for two sites)
+	@$(PYTHON) -m tests.backups.sim $(if $(SITES),--sites) $(if $(SEED),--seed '$(SEED)',--seeds '$(SEEDS)' $(if $(FROM),--from '$(FROM)'))
 
 mutants: tools ## break each condition of the rule tables in turn; exit 1 if a change fails no test (ONLY=830)
 	@$(PYTHON) -m tests.mutants $(if $(ONLY),--only '$(ONLY) ')

@@ -52,6 +52,7 @@ nav:
       - maintenance.md
       - backup.md
       - replay.md
+      - standby.md
       - messages.md
   - Recover:
       - troubleshooting.md

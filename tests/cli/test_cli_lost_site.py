@@ -3,7 +3,6 @@
 import io
 import os
 from contextlib import nullcontext
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -71,6 +70,7 @@ def site(tmp_path, monkeypatch):
     steps = []
     monkeypatch.setattr(lost_site, "_deploy", lambda *_: steps.append("deploy"))
     monkeypatch.setattr(restore, "run_restore", lambda *_, **__: steps.append("restore") or 0)
+    monkeypatch.setattr(lost_site, "site_of", lambda _: SimpleNamespace(contents=lambda: Inventory({}, {})))
     monkeypatch.setattr("rmqcluster.operate.targets.over_ssh.SshTarget.running_releases", lambda _: {})
     return SimpleNamespace(keys=keys, steps=steps, words=["restore", "../b.zip", "--key", "../backup.key"])
 
@@ -164,10 +164,9 @@ def swarm(site, monkeypatch):
     def contents():
         return SimpleNamespace(cluster_id=swarm.cluster_id, parameter=lambda _: swarm.mark)
 
-    def up(options, _shape):
+    def up(_options, _shape):
         site.steps.append("up")
-        project = replace(wanted.find(Path(), {}), holds_back_applications=options.holds_back_applications)
-        swarm.deployed.append(set(project.render()["services"]))
+        swarm.deployed.append(set(wanted.find(Path(), {}).render()["services"]))
         return 0
 
     deployment = swarm.deployment = SimpleNamespace(build=lambda: 0, up=up)

@@ -1,5 +1,6 @@
 """Deploys a stack as `init` writes it, for applications that count their messages."""
 
+import re
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
@@ -31,3 +32,26 @@ def deploy(swarm: Swarm, directory: Path, key: Path, settings: Mapping[str, str]
     password = environment.read(directory / ".env", {})["MQ_APP1_PASS"]
     urls = [f"amqps://app1:{password}@{host.address}:{PROXY_PORT}/app1" for host in swarm.hosts]
     return CountedSite(urls, directory / "tls/fog/ca.pem")
+
+
+def deploy_saved(command: str, swarm: Swarm, terminal: Terminal, settings: Mapping[str, str], key: Path) -> str:
+    """There is no registry, so images that the command has built are loaded where it says, and it is typed again."""
+    variables = " ".join(f"{name}={value}" for name, value in settings.items() if name != "BACKUP_TO")
+    line = f"{variables} rmqcluster {command} --from {settings['BACKUP_TO']} --key {key} --yes"
+    output = terminal.type(f"{line} || echo it has failed")
+    if loads := re.findall(r"(docker save .*) \| ssh (\w+) docker load", output):
+        for save, host in loads:
+            terminal.type(f"{save} | docker --host {swarm.host(host).docker_host} load")
+        output = terminal.type(line)
+    assert "it has failed" not in output
+    return output
+
+
+def add_application(terminal: Terminal) -> None:
+    """It names the file that `up` derives from the CA, as the manual teaches."""
+    compose = terminal.directory / "compose.yml"
+    image = re.search(r"image: (.*REDIS_IMAGE.*)", compose.read_text())[1]
+    service = f"  shop:\n    image: {image}\n    entrypoint: [sleep, infinity]\n    secrets: [ca]"
+    text = compose.read_text().replace("\nservices:\n", f"\nservices:\n{service}\n")
+    compose.write_text(text.replace("\nsecrets:\n", "\nsecrets:\n  ca: {file: tls/fog/ca-and-public.pem}\n"))
+    terminal.type("rmqcluster up --yes")

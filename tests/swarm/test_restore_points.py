@@ -4,7 +4,6 @@ import json
 import re
 import shutil
 import time
-from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
@@ -23,7 +22,7 @@ from tests.support.swarm.hosts import Host
 from tests.support.swarm.images import BUILDER, Images
 from tests.support.swarm.stack import restarted
 from tests.support.swarm.swarms import Swarm
-from tests.swarm.counted_stack import PROXY_PORT, deploy, place_workers
+from tests.swarm.counted_stack import PROXY_PORT, add_application, deploy, deploy_saved, place_workers
 from tests.swarm.typed import Terminal
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
@@ -93,29 +92,6 @@ def lose_the_working_host(swarm: Swarm, directory: Path, site: CountedSite) -> H
     await_point(Terminal(swarm.manager, directory), "s3://", may_have_gaps=True)  # It may have had the task database.
     site.await_progress()
     return working
-
-
-def restore_the_site(swarm: Swarm, terminal: Terminal, settings: Mapping[str, str], key: Path) -> str:
-    """There is no registry, so images that the command has built are loaded where it says, and it is typed again."""
-    variables = " ".join(f"{name}={value}" for name, value in settings.items() if name != "BACKUP_TO")
-    line = f"{variables} rmqcluster restore --from {settings['BACKUP_TO']} --key {key} --yes"
-    output = terminal.type(f"{line} || echo it has failed")
-    if loads := re.findall(r"(docker save .*) \| ssh (\w+) docker load", output):
-        for save, host in loads:
-            terminal.type(f"{save} | docker --host {swarm.host(host).docker_host} load")
-        output = terminal.type(line)
-    assert "it has failed" not in output
-    return output
-
-
-def add_application(terminal: Terminal) -> None:
-    """It names the file that `up` derives from the CA, as the manual teaches."""
-    compose = terminal.directory / "compose.yml"
-    image = re.search(r"image: (.*REDIS_IMAGE.*)", compose.read_text())[1]
-    service = f"  shop:\n    image: {image}\n    entrypoint: [sleep, infinity]\n    secrets: [ca]"
-    text = compose.read_text().replace("\nservices:\n", f"\nservices:\n{service}\n")
-    compose.write_text(text.replace("\nsecrets:\n", "\nsecrets:\n  ca: {file: tls/fog/ca-and-public.pem}\n"))
-    terminal.type("rmqcluster up --yes")
 
 
 def test_the_volumes_cover_a_mistake_until_there_is_a_destination(images: Images, tmp_path: Path) -> None:
@@ -208,7 +184,7 @@ def test_blank_hosts_serve_the_applications_of_a_lost_site(images: Images, tmp_p
     with Swarm(3, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
         terminal = Terminal(swarm.manager, directory)
         place_workers(swarm)
-        restore_the_site(swarm, terminal, BUILDER | images.names | storage.settings, key)
+        deploy_saved("restore", swarm, terminal, BUILDER | images.names | storage.settings, key)
 
         site.assert_restored([f"{host.address}:{PROXY_PORT}" for host in swarm.hosts], tmp_path)
         assert "Hello, Ada" in terminal.type(f"rmqcluster task wait {task}")
@@ -243,7 +219,7 @@ def test_the_application_of_a_lost_stack_starts_once_its_messages_are_back(image
 
     with Swarm(1, images) as swarm, s3_server(vault, swarm.bridge_address) as storage:
         terminal = Terminal(swarm.manager, directory)
-        output = restore_the_site(swarm, terminal, BUILDER | images.names | storage.settings, key)
+        output = deploy_saved("restore", swarm, terminal, BUILDER | images.names | storage.settings, key)
 
         before, _, after = output.partition("The restore has ended. Starting shop")
         assert ("deploy shop" in before, bool(after)) == (False, True)

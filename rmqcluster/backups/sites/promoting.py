@@ -1,5 +1,6 @@
 """The steps of `promote`, which lets a closed site serve. Each may be interrupted, and the command typed again."""
 
+import math
 import secrets
 from collections.abc import Callable
 from dataclasses import replace
@@ -18,6 +19,7 @@ from rmqcluster.base.commands import STATUS
 from rmqcluster.base.retry import Retry
 from rmqcluster.cluster.core.points import REQUEST_PARAMETER
 from rmqcluster.cluster.core.sites import SiteRole, SiteState
+from rmqcluster.destinations.storage import StorageFailed
 from rmqcluster.errors import Busy, OperationRefused
 
 POLL_SECONDS = 0.5
@@ -73,14 +75,10 @@ class Promotion:
 
         return Retry(seconds, 4 * POLL_SECONDS).until(has_news) and not self.tenure.is_released
 
-    def await_release(self, seconds: float) -> bool:
-        """Wait so long for the other site's hand-over, and tell whether that has come."""
-
-        def is_released() -> bool:
-            self.tenure = self._board.look().tenure
-            return self.tenure.is_released
-
-        return Retry(seconds, POLL_SECONDS).until(is_released)
+    def await_release(self, failed: Callable[[Exception], object]) -> None:
+        """Wait until the other site's operator hands over. `failed` gets each error of the destination."""
+        retry = Retry(math.inf, POLL_SECONDS, (StorageFailed,))
+        self.tenure = retry.until(lambda: retry.call(self._board.look, failed).tenure, lambda each: each.is_released)
 
     def claim(self) -> None:
         """Take the destination for a standby, with the newest point. The operator has agreed to the last `tenure`."""

@@ -79,7 +79,7 @@ def send(
     index: dict[str, Any] = {"cluster_id": running.cluster_id, "prefix": prefix, "blobs": blobs, "tasks": {}}
     index["contents"] = {"definitions": running.definitions, "queues": running.queue_rows(), "is_exact": True}
     index["queues"] = [queue.as_json() for queue in queues]
-    index["queues"] = [queue.as_json() for queue in _counted(Remainder(board, name, index))]
+    index["queues"] = [queue.as_json() for queue in _counted(SiteRemainder(board, name, index))]
     if database is not None:
         from rmqcluster.backups.sites import task_database  # psycopg is loaded only for a cluster that has tasks.
 
@@ -98,7 +98,7 @@ def _as_if_read(queue: HeldQueue) -> HeldQueue:
     return HeldQueue(saved, replicas=queue.replicas, read_to=read_to, bookmark=queue.bookmark)
 
 
-def _counted(remainder: "Remainder") -> Iterator[HeldQueue]:
+def _counted(remainder: "SiteRemainder") -> Iterator[HeldQueue]:
     """Yield the queues that have messages, with the number that can be read back. Consumers' offsets are not sent."""
     counts = [0] * len(remainder.queues)
     for batch in remainder.batches():
@@ -122,7 +122,7 @@ def receive(board: SiteBoard, name: str, site: BackupSite, database: str | None)
     if index["cluster_id"] in running.own_ids:  # This site has gone back to serving, with those messages.
         remove(board, name)
         return "nothing"
-    remainder = Remainder(board, name, index)
+    remainder = SiteRemainder(board, name, index)
     if tasks := len(index["tasks"].get("task") or ()):
         if database is None:
             raise CommandFailed(f"it has {quantity(tasks, 'task')}, and this site has no task database")
@@ -156,7 +156,7 @@ def remove(board: SiteBoard, name: str) -> None:
         board.storage.delete(each)
 
 
-class Remainder:
+class SiteRemainder:
     """A remainder as a `Backup`."""
 
     directory = None

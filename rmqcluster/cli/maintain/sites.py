@@ -40,7 +40,6 @@ from rmqcluster.errors import CommandFailed, ExitCode
 
 PLAN = click.option("--plan", "only_plan", is_flag=True, help="Show what would happen, and change nothing.")
 YES = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-WAIT_SECONDS = 60.0  # between two reminders that a standby waits for the hand-over
 _TAKING_OVER = RestoreOptions(adds=True, takes_over=True)
 _PROMOTE = Command("promote")
 
@@ -281,13 +280,7 @@ def _agree_to_take_over(
 def _await_hand_over(promotion: Promotion) -> None:
     with waiting_for("the hand-over", say) as progress:
         progress("now type `hand-over` on the serving site")
-        while True:
-            try:
-                if promotion.await_release(WAIT_SECONDS):
-                    return
-            except StorageFailed as error:
-                progress(f"the destination fails, and is asked again: {error}")
-                time.sleep(WAIT_SECONDS / 20)
+        promotion.await_release(lambda error: progress(f"the destination fails, and is asked again: {error}"))
 
 
 def _agree_to_resume(board: SiteBoard, promotion: Promotion, name: str | None, run: RunOptions) -> None:

@@ -162,10 +162,8 @@ def roll_out(
                 secret_history = replaced_secrets.read(inside.engine, prepared, platform.observe())
                 to_confirm = taken_over.warnings(inside.engine, prepared, is_reclaiming=options.reclaim_volumes)
             returning = _about_returning(secret_history.returning, dotenv) if secret_history.returning else ()
-            plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm, *returning))
-            if held := stack_project.held_back_services:
-                warning = f"{', '.join(held)} will not run until this site has been promoted, or its restore has ended"
-                plan = replace(plan, warnings=(*plan.warnings, warning))
+            held_back = _about_held_back(stack_project.held_back_services)
+            plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm, *returning, *held_back))
             if plan.steps and not options.as_json:
                 plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, inside.engine)))
             if options.shows_offers:
@@ -246,6 +244,11 @@ def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
         f"({', '.join(names)}). To go back to them on purpose, type:  {Command('up --reuse-secrets')}"
     )
     confirm(Question(f"Put back what was rotated out ({', '.join(names)})?", refusal), RunOptions(yes=options.yes))
+
+
+def _about_held_back(services: list[str]) -> tuple[str, ...]:
+    warning = f"{', '.join(services)} will not run until this site has been promoted, or its restore has ended"
+    return (warning,) if services else ()
 
 
 def _say_outcome(inside: Inside, has_tasks: bool, plan: RolloutPlan, survey: Survey, *, is_brief: bool = False) -> int:

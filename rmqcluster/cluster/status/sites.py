@@ -56,7 +56,7 @@ def headline(picture: Picture, behind_seconds: float | None) -> str:
 
 def notes(picture: Picture) -> Iterator[Note]:
     """Report why a site admits no application, unless it is the standby."""
-    if picture.closed_phase in ("", SiteRole.STANDBY):
+    if picture.closed_phase in ("", SiteRole.STANDBY) or picture.sources.ignores_logins:
         return
     fact, outlook, advice = _NOTES.get(picture.closed_phase, (f"this site is {shown(picture.closed_phase)}", "", ()))
     yield Note(fact, outlook, restarts_fix=True, essential=True)

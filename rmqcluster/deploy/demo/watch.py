@@ -25,6 +25,7 @@ from rmqcluster.broker.erlang.modules import Modules
 from rmqcluster.broker.http import ApiClosed, ManagementClient
 from rmqcluster.broker.node.remote import Remote
 from rmqcluster.cluster.control.progress_watch import ProgressWatch
+from rmqcluster.cluster.core.sites import SiteRole
 from rmqcluster.deploy.demo import layout
 from rmqcluster.deploy.demo.node import environment
 from rmqcluster.deploy.demo.state import ADMIN_USER, HOST, DemoState, NodeState
@@ -169,14 +170,14 @@ def _check_alive(state: DemoState, awaited: dict[int, str]) -> dict[int, str]:
 
 
 def await_healthy(state: DemoState, seconds: float) -> bool:
-    """Wait until any member reports the cluster healthy, and return False if none does in time.
+    """Wait until any member reports the cluster healthy or replaced, and return False if none does in time.
 
     This takes longer than membership, because the lease holder first has to inspect the queues.
     """
 
     def healthy() -> bool:
-        reports = (read_report(node) for node in state.nodes if node.is_up)
-        return any(report is not None and report.document.get("verdict") == "healthy" for report in reports)
+        documents = (report.document for node in state.nodes if node.is_up and (report := read_report(node)))
+        return any(each.get("verdict") == "healthy" or each.get("closed") == SiteRole.REPLACED for each in documents)
 
     return Retry(seconds, LOGIN_POLL_SECONDS).until(healthy)
 

@@ -98,7 +98,7 @@ def survey_of(sources: Sources) -> Survey:
     """Build the survey from the same sources as the status.
 
     Failed login checks do not make the cluster unhealthy here, because the rollout judges those itself. Nor do full
-    queues: only their consumers can change that.
+    queues or a closed site, which no rollout can change.
     """
     picture = picture_of(sources)
     status = summarise(replace(without_full_queues(sources), ignores_logins=True))

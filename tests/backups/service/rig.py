@@ -142,6 +142,11 @@ class Access:
         queues = [["/", name, "quorum", self.node, count, count] for name, count in self._world.queues.items()]
         return {"queues": queues, "disks": [], "positions": {}}
 
+    def site_reading(self):
+        return None
+
+    site = site_reading
+
     def needed_stamps(self):
         return list(self._world.parameters.get(NEEDED_PARAMETER, {}).values())
 

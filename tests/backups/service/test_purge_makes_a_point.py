@@ -41,6 +41,7 @@ class Api:
     def __init__(self, world):
         self.world = world
         self.classic = []
+        self.losses = []  # as the brokers report them
         self.member_hosts = ""  # as Redis has them, which is away without any
         self.purged = {}  # for each queue, how many messages the newest point had at that moment
 
@@ -77,6 +78,8 @@ def api(world, monkeypatch):
     session = SimpleNamespace(brokers={"rabbit@a": made.address}, settings=SimpleNamespace(cookie=None), store=made)
 
     def ask(_target, request, operator=None):
+        if getattr(request, "verb", "") == "losses":
+            return {"answer": {"losses": made.losses}}
         is_report = isinstance(request, requests.CommandReport)
         return {} if is_report else requests.answer(session, request, operator or requests.NO_OPERATOR)
 
@@ -331,3 +334,13 @@ def test_copies_of_earlier_points_are_progress_and_one_of_another_series_is_no_c
 
     assert [look(3), look(3), look(4)] == [(False, True), (False, False), (False, True)]
     assert [look(5, at=1), look(9), look(5)] == [(False, False), (False, False), (True, False)]
+
+
+@pytest.mark.parametrize(("times", "option"), [([60], ""), ([60, 120], " --at 1970-01-01T00:02:00Z")])
+def test_the_undo_command_names_the_time_if_the_queue_has_had_another_loss(world, api, purge, times, option):
+    world.queues["orders"] = 5
+    world.start("a")
+    world.run(1)
+    api.losses = [{"vhost": "/", "queue": "orders", "at": at} for at in times]
+
+    assert purge("orders", "--yes").said.rstrip().endswith(f"restore --queue orders --vhost /{option}")

@@ -275,6 +275,8 @@ class Brokers:
             return {}
         request = requests[NODE]
         cluster = self.reached(request["step"])
+        if cluster.role == "returning" and request["step"] == "queues":  # No ledger has this cut.
+            self.cut = Cut(cluster.name, 0, 0)
         match request["step"]:
             case "queues":
                 rows = [["/", name, "quorum", name] for name in cluster.queues] + [["/", CLASSIC, "classic", None]]

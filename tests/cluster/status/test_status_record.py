@@ -49,6 +49,7 @@ def test_json_has_exactly_the_contract_keys(name: str) -> None:
         "risks",
         "notifies",
         "unfinished_rollout",
+        "closed",
     ]
     assert list(document["redis"]) == ["reachable", "last_contact_seconds", "warnings", "trouble", "fix"]
     assert all(list(row) == MEMBER_KEYS for row in document["members"])
@@ -87,6 +88,7 @@ def test_healthy_document() -> None:
         "risks": [],
         "notifies": None,
         "unfinished_rollout": None,
+        "closed": None,
         "clients": {"served_by": [A, B, C], "unconfirmed_logins": [], "unconfirmed_links": []},
     }
     assert isinstance(rows, list)

@@ -36,6 +36,7 @@ LATER_FIELDS = (
     "release",
     "applications",
     "pending_version",
+    "site_phase",
     "progress",
     *("cannot_boot", "damage", "only_copies", "stuck_queues"),
     "operations",

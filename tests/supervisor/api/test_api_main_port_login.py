@@ -48,7 +48,7 @@ def status_of(port, path, headers, method="GET"):
 def test_a_stranger_gets_only_the_health_checks(port, headers):
     answered = [path for path in (*ROUTES, "/nothing") if status_of(port, path, headers) != 401]
 
-    assert answered == ["/livez", "/readyz", "/dropped"]
+    assert answered == ["/livez", "/readyz", "/serving", "/dropped"]
 
 
 def test_the_proxy_needs_no_login(port):

@@ -21,6 +21,7 @@ by the next. Hosts have no way out of their network: images are given to them (`
 
 import re
 import shutil
+import subprocess
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
@@ -82,6 +83,12 @@ class Swarm:
         """Within the block, these hosts drop what `senders`, or all others, send them, if it fits an iptables match."""
         paths = [(other.name, host.name) for host in hosts for other in senders or self.hosts if other is not host]
         return self._network.dropping(paths, match)
+
+    def route_to(self, other: "Swarm") -> None:
+        """Let the hosts reach the servers that a test runs for another Swarm, but not that one's hosts."""
+        for host in self.hosts:
+            with self._network.inside(host.name):
+                subprocess.run(["ip", "route", "add", other.bridge_address, "via", self.bridge_address], check=True)
 
     # What it is asked
 
