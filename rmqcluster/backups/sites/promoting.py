@@ -15,7 +15,7 @@ from rmqcluster.backups.restoring import restore_mark
 from rmqcluster.backups.sites import gate, mirroring
 from rmqcluster.backups.sites.board import SiteBoard
 from rmqcluster.backups.storing.points.point import Point
-from rmqcluster.base.commands import STATUS
+from rmqcluster.base.commands import STATUS, Command
 from rmqcluster.base.retry import Retry
 from rmqcluster.cluster.core.points import REQUEST_PARAMETER
 from rmqcluster.cluster.core.sites import SiteRole, SiteState
@@ -23,6 +23,7 @@ from rmqcluster.destinations.storage import StorageFailed
 from rmqcluster.errors import Busy, OperationRefused
 
 POLL_SECONDS = 0.5
+_PROMOTE = Command("promote")
 
 
 def wake_service(site: BackupSite) -> None:
@@ -119,6 +120,15 @@ class Promotion:
         except Busy:  # The service has seen the term first.
             if gate.state_of(self._site).role != SiteRole.SERVING:
                 raise
+
+    def give_up(self) -> None:
+        """End an interrupted promotion. Raises OperationRefused while it has the destination."""
+        if self.role == SiteRole.PROMOTING and self.tenure.holder in self.own_ids:
+            raise refusal(
+                f"this site has taken the destination. Finish that, or let the other site serve again:  {_PROMOTE}"
+            )
+        gate.become(self._site, self.state, SiteRole.STANDBY if self.role == SiteRole.STANDBY else SiteRole.EMPTYING)
+        wake_service(self._site)
 
     def _has_claimed(self) -> bool:
         """Tell whether an interrupted promotion has got its term. If that cannot be read, the answer is yes."""

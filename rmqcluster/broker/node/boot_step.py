@@ -3,7 +3,7 @@
 `erlang/stale/rmqcluster_stale.erl` has the step. It cannot be a check of the files before the boot, because it needs
 the other members' answers, nor part of the janitor, which is loaded only after the replicas have started.
 
-The same script loads `erlang/queue_types/` and `erlang/site/`, which have to be in place before the first client.
+The same script loads `erlang/queue_types/` and `erlang/gate/`, which have to be in place before the first client.
 """
 
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Configures, reads and changes a broker's part of its site's state. See `erlang/site/rmqcluster_site.erl`."""
+"""Configures, reads and changes a broker's part of its site's state. See `erlang/gate/rmqcluster_site.erl`."""
 
 import json
 from collections.abc import Callable, Mapping, Sequence

@@ -98,8 +98,13 @@ def standby(
         if forget:
             return _forget(board, run)
         state = gate.state_of(site)
-        if state.role in (SiteRole.SERVING, SiteRole.LEAVING, SiteRole.PROMOTING):
+        if state.role in (SiteRole.SERVING, SiteRole.LEAVING):
             raise refusal(f"no other site has replaced this one. To let one, type:  {Command('hand-over')}")
+        if state.role == SiteRole.PROMOTING:
+            say("This site gives up its promotion, unless that has taken the destination, and follows again.")
+            if not run.only_plan:
+                confirm(Question(), run)
+                Promotion(site, board).give_up()
         if state.role == SiteRole.REPLACED or (state.role == SiteRole.RETURNING and discard):
             _agree_to_step_down(site, board, name, run, discards=discard)
             if run.only_plan:

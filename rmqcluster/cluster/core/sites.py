@@ -3,7 +3,7 @@
     serving --hand-over--> leaving ----------------------------> emptying --> standby --promote--> promoting --> serving
     serving --the other is promoted--> replaced --standby--> returning --^
 
-Commands and the backup service change the state by compare-and-swap. `erlang/site/rmqcluster_site.erl` keeps it, and
+Commands and the backup service change the state by compare-and-swap. `erlang/gate/rmqcluster_site.erl` keeps it, and
 admits applications only while the site serves. `backups/deciding/terms.py` decides which site may do that.
 """
 

@@ -38,7 +38,10 @@ _NOTES: dict[str, tuple[str, str, tuple[str, ...]]] = {
     SiteRole.PROMOTING: (
         "this site is restoring the other one's last point",
         "",
-        (Advice("if that command was interrupted, type it again: ", _PROMOTE),),
+        (
+            Advice("if that command was interrupted, type it again: ", _PROMOTE),
+            Advice("or, if the other site serves, follow it again: ", _STANDBY),
+        ),
     ),
 }
 

@@ -276,7 +276,7 @@ class SiteSchedule:
             first, second = sorted(world.clusters, key=lambda cluster: order.index(cluster.role))
             self._typed("promote", world.command(first), name=second.name)
             world.run(15)
-            if second.role == "replaced":
+            if second.role in ("replaced", "promoting"):
                 self._typed("standby", world.command(second))
         roles = sorted(cluster.role for cluster in world.clusters)
         require(roles == ["serving", "standby"], "SB5", f"the sites stay {roles}")

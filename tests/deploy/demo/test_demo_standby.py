@@ -5,9 +5,9 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
-from urllib.request import urlopen
+from http.client import HTTPConnection
 
 import pytest
 
@@ -40,9 +40,9 @@ def await_status(demo, beginning, *words):
 
 
 def serves(demo):
-    with suppress(OSError), urlopen(f"http://{HOST}:{demo.state.node(1).http_port}/serving", timeout=5):
-        return True
-    return False
+    with closing(HTTPConnection(HOST, demo.state.node(1).http_port, timeout=5)) as connection:
+        connection.request("GET", "/serving")
+        return connection.getresponse().status == 200
 
 
 def cut_power(demo):
@@ -71,8 +71,9 @@ class Sites:
         return None
 
     def finished_tasks(self, demo):
+        query = "select key from task where state = 'succeeded' and submitted_by = 'shop'"
         with Tasks(tasks.url(demo.state), by="shop") as client:
-            return {int(row.key) for row in client.rows("select key from task where state = 'succeeded'")}
+            return {int(row["key"]) for row in client.rows(query)}
 
 
 @pytest.fixture(scope="module")
