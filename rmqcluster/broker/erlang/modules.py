@@ -18,7 +18,7 @@ from functools import cache
 
 from rmqcluster.broker.erlang import DIRECTORY, LOAD, called, json_answer
 
-RESIDENT_DIRECTORIES = frozenset({"deliveries", "janitor", "purges", "queue_types", "site", "stale"})
+RESIDENT_DIRECTORIES = frozenset({"deliveries", "gate", "janitor", "purges", "queue_types", "stale"})
 _PATHS = {path.stem: path for path in DIRECTORY.glob("*/rmqcluster_*.erl")}
 # Strings, quoted atoms and characters are matched only so that nothing inside them is.
 _TOKEN = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|\$\\?.|(?P<comment>%.*)|(?P<name>\brmqcluster_\w+)""")

@@ -267,3 +267,13 @@ def test_config_shows_settings_and_masks_the_rest() -> None:
     assert {found[name] for name in given} == {"5", MASK}
     assert (found["RABBITMQ_NODENAME"], found["RMQCLUSTER_TTL_SECONDS"]) == ("rabbit@h", "3")
     assert found["REDIS_PASS"] is None
+
+
+@pytest.mark.parametrize(
+    ("phase", "is_registered", "status"),
+    [("serving", True, 200), ("serving", False, 503), ("standby", True, 503), ("asking", True, 503), ("", True, 503)],
+)
+def test_a_load_balancer_gets_only_a_ready_member_of_the_serving_site(phase, is_registered, status):
+    shown = snapshot(registered=is_registered)
+
+    assert get("/serving", replace(shown, said=replace(shown.said, site_phase=phase))).status == status
