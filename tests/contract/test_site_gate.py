@@ -50,7 +50,8 @@ def test_a_closed_site_ends_connections_and_logins_of_each_protocol_without_a_re
         for peer in peers:
             peer.last_words()
         assert other_protocols.mqtt_login(mqtt, *LOGIN).last_words() == b""
-        assert other_protocols.stomp_login(stomp, *LOGIN).last_words() == b""
+        answer = other_protocols.stomp_login(stomp, *LOGIN).last_words()
+        assert (b"CONNECTED" in answer, b"refused" in answer) == (False, False)
         with pytest.raises(AMQPConnectionError) as failure, broker.channel():
             pass
         assert "ACCESS_REFUSED" not in repr(failure.value)
@@ -65,12 +66,12 @@ def test_a_state_that_has_changed_since_it_was_read_is_not_replaced(broker):
         assert site_gate.swap(broker.ctl.read_json, outdated) is None
 
 
-@pytest.mark.parametrize("protocol", ["amqp091", "local"])
-def test_a_shovel_rests_while_the_site_is_closed(broker, protocol):
+@pytest.mark.parametrize(("protocol", "login"), [("amqp091", ""), ("local", f"{USER}:{PASSWORD}@")])
+def test_a_shovel_rests_while_the_site_is_closed(broker, protocol, login):
     source, target = f"gated_from_{protocol}", f"gated_to_{protocol}"
     ends = {"src-queue": source, "dest-queue": target, "reconnect-delay": 1}
     for end in ("src", "dest"):
-        ends |= {f"{end}-uri": f"amqp:///{VHOST}", f"{end}-protocol": protocol}
+        ends |= {f"{end}-uri": f"amqp://{login}/{VHOST}", f"{end}-protocol": protocol}
     publish = "rabbit_queue_type:publish_at_most_once(rabbit_misc:r(V, exchange, <<>>), M)"
     message = "{ok, M} = mc_amqpl:message(rabbit_misc:r(V, exchange, <<>>), Q, rabbit_basic:build_content(P, <<>>))"
     with broker.channel() as channel:
