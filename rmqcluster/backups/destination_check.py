@@ -16,6 +16,7 @@ from rmqcluster.backups.storing.points.packs import PACK_BYTES
 from rmqcluster.backups.storing.points.repository import Repository
 from rmqcluster.base.amounts import size_in_words
 from rmqcluster.base.config.sources import Reader
+from rmqcluster.deploy.backups.cluster_files import STANDBY_MARK
 from rmqcluster.deploy.backups.keys import BackupKey
 from rmqcluster.deploy.backups.service_setup import BackupSetup
 from rmqcluster.deploy.rollout.model import RolloutPlan
@@ -94,7 +95,7 @@ def checked(plan: RolloutPlan, setup: BackupSetup, *, only_plan: bool, is_blank:
         if is_stopped and not setup.is_key_new:
             return replace(plan, warnings=(*plan.warnings, str(problem)))
         return replace(plan, refusals=(*plan.refusals, f"{problem}. To go on without them, set BACKUP=0 in .env"))
-    if has_points and is_blank:
+    if has_points and is_blank and not (setup.directory / STANDBY_MARK).exists():
         warning = (
             f"{setup.destination} has the points of an earlier cluster, and gets no others until this one is restored "
             "from them. To begin again instead, give another BACKUP_TO"

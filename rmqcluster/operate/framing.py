@@ -1,7 +1,8 @@
 """Exchanges frames between a command on the operator's host and a program that does its work in a container.
 
-The host has the file and the terminal, and runs `exchange`. The program can reach the cluster, and runs `serve`. It
-gets one request on its standard input, calls back to the host as it works, and ends with its answer.
+The host has the file and the terminal, and holds a `Conversation`. The program can reach the cluster, and runs
+`serve`. It gets a request on its standard input, calls back to the host as it works, answers, and waits for the next.
+An empty request only asks whether it is still there.
 
 The program waits for the host's reply to a read and to a progress report, but not to a write or a note. So an export
 that removes messages can wait until they are on the host's disk, and the program notices when the command has ended.
@@ -12,7 +13,8 @@ import json
 import struct
 import sys
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from typing import IO, TYPE_CHECKING, Any
 
 from rmqcluster.base.process.streams import CHUNK_BYTES, Piped
@@ -27,48 +29,91 @@ WRITE = b"w"  # append this to the file
 READ = b"r"  # send the next part of the file
 PROGRESS = b"p"  # make what was written safe, and show this count of messages
 NOTE = b"n"  # show this text to the operator
-REPLY = b"="  # the request, a reply to a call, or the final answer
+REPLY = b"="  # a request, or a reply to a call. Rolling update from 0.19.0: also the answer of a program that then ends
+ANSWER = b"+"
 _HEAD = struct.Struct(">cI")  # the kind of frame, and the length of its payload
 
 
+class Conversation:
+    """One run of a program that runs `serve`. It may take several requests, which saves starting it for each."""
+
+    def __init__(self, program: Piped) -> None:
+        self._name = program.name
+        self._replies: deque[bytes] = deque()
+        self._takes_more = True
+        self._chunks = program.chunks(self._feed())
+        self._frames = _frames(self._chunks)
+
+    def ask(self, document: Mapping[str, Any], operator: "Operator") -> dict[str, Any]:
+        """Send the request `document`, and handle the program's calls with `operator`.
+
+        Return its answer, which the caller passes to `checked`. Raises BrokerUnavailable if there is none.
+        """
+        self._replies.append(_framed(REPLY, json.dumps(document).encode()))
+        with self._killing_on_error():
+            for kind, payload in self._frames:
+                if kind == WRITE:
+                    operator.write(payload)
+                elif kind == READ:
+                    self._replies.append(_framed(REPLY, operator.read()))
+                elif kind == PROGRESS:
+                    operator.progress(int(payload))
+                    self._replies.append(_framed(REPLY, b""))  # the program waits for this before it goes on
+                elif kind == NOTE:
+                    operator.note(printable(payload.decode(errors="replace")))
+                else:
+                    self._takes_more = kind == ANSWER
+                    answer: dict[str, Any] = parse_json(payload)
+                    return answer
+        raise BrokerUnavailable(f"the answer of {self._name} broke off. No message is lost")
+
+    def answers(self) -> bool:
+        """Tell whether the program is still there, and takes another request."""
+        if not self._takes_more:
+            return False
+        self._replies.append(_framed(REPLY, b""))
+        with suppress(BrokerUnavailable), self._killing_on_error():
+            return next(self._frames, None) is not None
+        return False
+
+    def close(self) -> None:
+        """End the program's input, and wait for its exit. It has answered, so the exit code does not matter."""
+        self._takes_more = False
+        with suppress(BrokerUnavailable), self._killing_on_error():
+            for _ in self._frames:
+                pass
+
+    def _feed(self) -> Iterator[bytes | None]:
+        while self._takes_more:
+            yield self._replies.popleft() if self._replies else None
+
+    @contextmanager
+    def _killing_on_error(self) -> Iterator[None]:
+        try:
+            yield
+        except CommandFailed as error:
+            self._chunks.close()
+            raise BrokerUnavailable(str(error)) from error  # callers take CommandFailed for a refusal by RabbitMQ
+        except BaseException:
+            self._chunks.close()
+            raise
+
+
 def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") -> dict[str, Any]:
-    """Send the request `document` to a program that runs `serve`, and handle its calls with `operator`.
+    """Run the program for just one request. See `Conversation.ask`."""
+    with closing(Conversation(program)) as conversation:
+        return conversation.ask(document, operator)
 
-    Return its answer, which the caller passes to `checked`. Raises BrokerUnavailable if there is none.
-    """
+
+def _frames(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the kind and the payload of each frame."""
     received = bytearray()
-    replies = deque([_framed(REPLY, json.dumps(document).encode())])
-    answers: list[dict[str, Any]] = []
-
-    def feed() -> Iterator[bytes | None]:
-        while not answers:
-            yield replies.popleft() if replies else None
-
-    def sink(data: bytes) -> None:
-        received.extend(data)
+    for chunk in chunks:
+        received.extend(chunk)
         while len(received) >= _HEAD.size and len(received) >= (end := _HEAD.size + _HEAD.unpack_from(received)[1]):
-            kind = received[:1]
-            payload = bytes(received[_HEAD.size : end])
+            frame = bytes(received[:1]), bytes(received[_HEAD.size : end])
             del received[:end]
-            if kind == WRITE:
-                operator.write(payload)
-            elif kind == READ:
-                replies.append(_framed(REPLY, operator.read()))
-            elif kind == PROGRESS:
-                operator.progress(int(payload))
-                replies.append(_framed(REPLY, b""))  # the program waits for this before it goes on
-            elif kind == NOTE:
-                operator.note(printable(payload.decode(errors="replace")))
-            else:
-                answers.append(parse_json(payload))
-
-    try:
-        program.run(feed(), sink)
-    except CommandFailed as error:
-        raise BrokerUnavailable(str(error)) from error  # callers take CommandFailed for a refusal by RabbitMQ
-    if not answers:
-        raise BrokerUnavailable(f"the answer of {program.name} broke off. No message is lost")
-    return answers[0]
+            yield frame
 
 
 def checked(reply: dict[str, Any]) -> dict[str, Any]:
@@ -126,13 +171,18 @@ def _framed(kind: bytes, payload: bytes) -> bytes:
 
 
 def serve(respond: Callable[[dict[str, Any], "Operator"], dict[str, Any]]) -> None:
-    """Read one request from standard input, and write the answer of `respond`, or its error, to standard output.
+    """Read each request from standard input, and write the answer of `respond`, or its error, to standard output.
 
     Only an RmqclusterError is sent as an error. `respond` must not return an answer with the key "error".
     """
     operator = _DistantOperator(sys.stdin.buffer, sys.stdout.buffer)
-    try:
-        result = respond(parse_json(operator.reply()), operator)
-    except RmqclusterError as error:
-        result = {"error": str(error), "exit_code": error.exit_code}
-    sys.stdout.buffer.write(_framed(REPLY, json.dumps(result).encode()))
+    while True:
+        try:
+            request = operator.reply()
+        except CommandFailed:  # The command has no further request.
+            return
+        try:
+            result = respond(parse_json(request), operator) if request else {}
+        except RmqclusterError as error:
+            result = {"error": str(error), "exit_code": error.exit_code}
+        sys.stdout.buffer.write(_framed(ANSWER, json.dumps(result).encode()))

@@ -19,6 +19,7 @@ from rmqcluster.backups.reading.site import BackupSite
 from rmqcluster.backups.sites import gate, remainders
 from rmqcluster.backups.sites.board import BoardView, SiteBoard
 from rmqcluster.backups.sites.following import Follower
+from rmqcluster.broker.definitions.desired import PARAMETER
 from rmqcluster.cluster.core.sites import SiteReading, SiteRole, SiteState, StandbyNews
 from rmqcluster.cluster.status.backups import gap_words
 from rmqcluster.errors import RmqclusterError
@@ -81,10 +82,10 @@ class SiteKeeper:
             return self._return(state, running)
         if state.role == SiteRole.EMPTYING:
             return self._empty(state)
-        if state.role == SiteRole.STANDBY:
+        if state.role == SiteRole.STANDBY and running.parameter(PARAMETER).get("stamp"):  # It has its own accounts.
             self._follower = self._follower or Follower(self._board, self._site, self._monotonic)
             return SiteStep(state, None, self._follower.step(self._board.look()), CLOSED_SECONDS)
-        return SiteStep(state, pause_seconds=PAIRED_SECONDS)
+        return SiteStep(state, pause_seconds=PAIRED_SECONDS if state.role == SiteRole.REPLACED else CLOSED_SECONDS)
 
     def step_alone(self, reading: SiteReading) -> SiteStep:
         """Take the step of a cluster with local points, which no other site can replace."""

@@ -3,7 +3,8 @@
 import os
 import selectors
 import subprocess
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 
 from rmqcluster.base.text import printable
@@ -33,6 +34,12 @@ class Piped:
         Raises CommandFailed if the program fails, with the end of its error output, or if it hangs. If `feed` or `sink`
         raises, the program is killed and the error is passed on.
         """
+        with closing(self.chunks(feed)) as chunks:
+            for chunk in chunks:
+                sink(chunk)
+
+    def chunks(self, feed: Iterable[bytes | None]) -> Generator[bytes, None, None]:
+        """Run the program as `run` does, and yield its output. Closing the generator kills the program."""
         pipe = subprocess.PIPE
         try:
             child = subprocess.Popen(self.argv, env=self.environment, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0)
@@ -40,7 +47,7 @@ class Piped:
             raise CommandFailed(f"{self.name} cannot be started: {error.strerror}") from error
         with child:
             try:
-                error_output = self._exchange(child, feed, sink)
+                error_output = yield from self._exchange(child, feed)
                 exit_code = child.wait(END_SECONDS)
             except subprocess.TimeoutExpired as error:
                 raise CommandFailed(f"{self.name} hangs, and was ended", timed_out=True) from error
@@ -57,9 +64,9 @@ class Piped:
         return b"".join(parts)
 
     def _exchange(
-        self, child: "subprocess.Popen[bytes]", feed: Iterable[bytes | None], sink: Callable[[bytes], object]
-    ) -> bytes:
-        """Feed the program and read from it until it has closed its outputs. Return the end of its error output."""
+        self, child: "subprocess.Popen[bytes]", feed: Iterable[bytes | None]
+    ) -> Generator[bytes, None, bytes]:
+        """Feed the program and yield its output until it has closed that. Return the end of its error output."""
         assert child.stdin is not None
         assert child.stdout is not None
         assert child.stderr is not None
@@ -90,7 +97,7 @@ class Piped:
                     elif not (data := os.read(key.fd, CHUNK_BYTES)):
                         selector.unregister(key.fileobj)
                     elif key.fileobj is child.stdout:
-                        sink(data)
+                        yield data
                         if not child.stdin.closed and child.stdin not in selector.get_map():
                             selector.register(child.stdin, selectors.EVENT_WRITE)
                     else:

@@ -137,7 +137,7 @@ def described(picture: Picture) -> BackupStatus | None:
         point = PointStatus(last.number, at, reading.age(at) or 0.0, last.place, last.is_local, gaps, also_on)
     reach_seconds, replay_words = _replay_log(picture)
     return BackupStatus(
-        _summary(reading, point) + _site_words(reading) + replay_words,
+        _summary(reading, point) + ("" if picture.closed_phase else _site_words(reading)) + replay_words,
         age_seconds=reading.age(facts.newest_at),
         messages_age_seconds=reading.age(facts.newest_messages_at),
         every_seconds=record.every_seconds if record else None,

@@ -5,8 +5,10 @@ for plain hosts, it is handled in the command's own process. `deploy/remote.py` 
 releases run this module by its name, so the name has to stay.
 """
 
+import atexit
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, fields
 from functools import partial
 from typing import Any
@@ -32,6 +34,7 @@ from rmqcluster.broker.admin import purge
 from rmqcluster.broker.admin.discards import QueueCounter
 from rmqcluster.broker.definitions import live
 from rmqcluster.broker.http import ManagementClient
+from rmqcluster.broker.node.evaluation import IdleEvaluators
 from rmqcluster.cluster.core.hosts import are_on_several_hosts
 from rmqcluster.deploy import remote
 from rmqcluster.deploy.relocation import handover
@@ -52,6 +55,8 @@ from rmqcluster.operate.purge_point import PurgePointRequest
 
 NO_OPERATOR = LocalOperator(lambda _: None)  # for a request that has no file and reports no progress
 Answer = dict[str, Any]
+_IDLE = IdleEvaluators[framing.Conversation]()
+atexit.register(_IDLE.close)
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,8 +194,22 @@ def answer(session: Session, request: Request, operator: Operator) -> Answer:
 
 
 def send(program: Piped, request: Request, operator: Operator | None) -> Answer:
-    """Have `program`, which runs this module elsewhere, handle the request. Return its answer, or raise its error."""
-    return framing.checked(framing.exchange(program, envelope(request), operator or NO_OPERATOR))
+    """Have `program`, which runs this module elsewhere, handle the request. Return its answer, or raise its error.
+
+    After an answer, the program is kept for a while, since starting it takes a second, and a restore has many requests.
+    """
+    conversation = _IDLE.take(tuple(program.argv)) or framing.Conversation(program)
+    with ExitStack() as on_error:
+        on_error.callback(conversation.close)
+        reply = framing.checked(conversation.ask(envelope(request), operator or NO_OPERATOR))
+        on_error.pop_all()
+    _IDLE.keep(tuple(program.argv), conversation)
+    return reply
+
+
+def send_once(program: Piped, request: Request, operator: Operator) -> Answer:
+    """Do what `send` does, but let the program end before this returns."""
+    return framing.checked(framing.exchange(program, envelope(request), operator))
 
 
 def envelope(request: Request) -> dict[str, Any]:

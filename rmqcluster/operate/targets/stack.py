@@ -60,9 +60,10 @@ class StackTarget(ClusterTarget):
             raise OperationRefused(f"stack {self.stack} is not deployed, so its image is unknown. Type:  {UP}")
         limits = ["--network", "none", "--cap-drop", "ALL", "--memory", "2g", "--no-healthcheck", "--init"]
         scratch = ["--env", "TMPDIR=/var/lib/rabbitmq"]  # the image's volume, which is removed with the container
-        program = ["--entrypoint", "python3", member.image, "-m", remote.MODULE]
-        argv = [engine.program(), "run", "--rm", "-i", "--log-driver", "none", *limits, *scratch, *program]
-        return requests.send(Piped("rmqcluster in a container", argv, engine.program_environment()), request, operator)
+        python = ["--entrypoint", "python3", member.image, "-m", remote.MODULE]
+        argv = [engine.program(), "run", "--rm", "-i", "--log-driver", "none", *limits, *scratch, *python]
+        program = Piped("rmqcluster in a container", argv, engine.program_environment())
+        return requests.send_once(program, request, operator)
 
     def running_releases(self) -> Releases:
         # The command itself reports a missing engine or setting, and may work although Swarm has no leader.

@@ -38,7 +38,7 @@ class Cluster:
         self.name = name
         self.queues: dict[str, Queue] = {}
         self.rows: dict[str, list[dict]] = {"users": [{"name": "admin", "tags": []}], "vhosts": [{"name": "/"}]}
-        self.parameters: dict[str, object] = {"rmqcluster": {"cluster_id": name}}
+        self.parameters: dict[str, object] = {"rmqcluster": {"cluster_id": name, "stamp": "provisioned"}}
         self.points_record = ""
         self.point_request = ""
         self.classic_messages: int | None = 0  # of the queue CLASSIC; None while its member is dead
