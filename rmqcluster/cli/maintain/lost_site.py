@@ -61,7 +61,7 @@ class _StillRuns(OperationRefused):
 def rebuild(found: FoundBackup, wanted: WantedBackup, run: RunOptions, *, as_standby: bool = False) -> BackupSite:
     """Write the saved directory and deploy its cluster, unless only the plan is wanted. Return that cluster.
 
-    The user's own services wait for `deploy_applications`, since their messages would overtake the restored ones.
+    The user's own services wait for `start_applications`, since their messages would overtake the restored ones.
     """
     if run.as_json:
         raise WrongArgument("a restore on blank hosts has no --json. Nothing was done")
@@ -97,8 +97,8 @@ def has_ended(site: BackupSite) -> bool:
     return bool(running.parameter(BACKUP_PARAMETER).get("continues")) and not is_unfinished(running)
 
 
-def deploy_applications(directory: Path, doing: str, run: RunOptions) -> int:
-    """Deploy or remove the user's own services, as the directory's marks now demand. Return the exit code."""
+def start_applications(directory: Path, doing: str, run: RunOptions) -> int:
+    """Deploy the user's own services, which a mark in the directory has held back. Return the exit code."""
     is_stack = (directory / COMPOSE).exists()
     if not (names := stack_project.find(directory, os.environ).application_services if is_stack else []):
         return int(ExitCode.OK)

@@ -1,5 +1,7 @@
 """The part of `standby` that deploys a saved cluster as a closed one, and stops or starts the user's own services."""
 
+import os
+from contextlib import closing
 from pathlib import Path
 
 from rmqcluster.backups.deciding.choosing import refusal
@@ -20,7 +22,10 @@ from rmqcluster.cluster.core.sites import SiteRole
 from rmqcluster.cluster.core.versions import MESSAGE_BACKUPS
 from rmqcluster.deploy.backups.cluster_files import STANDBY_MARK
 from rmqcluster.deploy.backups.keys import KEY_FILE, find_keys
+from rmqcluster.deploy.swarm.engine.client import Engine
+from rmqcluster.deploy.swarm.project import wanted as stack_project
 from rmqcluster.errors import CommandFailed, ExitCode
+from rmqcluster.operate.targets.choice import COMPOSE
 
 
 def build(deployment: AnyDeployment, wanted: WantedBackup, run: RunOptions) -> int:
@@ -65,8 +70,19 @@ def hold_back_applications(deployment: AnyDeployment, run: RunOptions, *, is_hel
     directory = deployment.key_directory()
     if directory is None or deployment.target.hosting is Hosting.DEMO:
         return int(ExitCode.OK)
-    if is_held:
-        atomic.write_file(directory / STANDBY_MARK, b"")
-    else:
+    if not is_held:
         (directory / STANDBY_MARK).unlink(missing_ok=True)
-    return lost_site.deploy_applications(directory, "Stopping" if is_held else "Starting", run)
+        return lost_site.start_applications(directory, "Starting", run)
+    atomic.write_file(directory / STANDBY_MARK, b"")
+    if (directory / COMPOSE).exists():
+        _remove_applications(stack_project.find(directory, os.environ))
+    return int(ExitCode.OK)
+
+
+def _remove_applications(project: stack_project.Project) -> None:
+    """Remove the user's own services. `up` never does, since the mark may be outdated in a copy of the directory."""
+    with closing(Engine(os.environ)) as engine:
+        for name, service in engine.services(project.stack).items():
+            if name in project.application_services:
+                say(f"removing {name} until this site is promoted; its volumes stay")
+                engine.remove_service(service.id)

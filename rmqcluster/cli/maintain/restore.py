@@ -168,7 +168,7 @@ def _on_blank_hosts(
         if not lost_site.has_ended(site):
             code = run_restore(site, source, None, options, run, skip_refused=skip_refused)
     restore_progress.end()
-    return max(code, lost_site.deploy_applications(Path(), "The restore has ended. Starting", run))
+    return max(code, lost_site.start_applications(Path(), "The restore has ended. Starting", run))
 
 
 def _abandon(deployment: AnyDeployment, run: RunOptions) -> int:
