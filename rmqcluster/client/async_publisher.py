@@ -12,6 +12,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
+from typing import Any
 
 import pika
 
@@ -19,8 +20,12 @@ from rmqcluster.client.async_bridge import AsyncClient, LoopWaker
 from rmqcluster.client.errors import Closed
 from rmqcluster.client.publisher import TIMEOUT_SECONDS, Publisher, Receipt, identified, no_room
 from rmqcluster.client.servers import Servers
+from rmqcluster.client.unread import UnreadFailures, closing_after
+from rmqcluster.errors import RmqclusterError
 
 log = logging.getLogger("rmqcluster.client")
+
+READ_SECONDS = 120.0  # `gather` reads a task's exception only when all its tasks have ended.
 
 
 class _LoopPublisher(Publisher):
@@ -64,6 +69,8 @@ class AsyncPublisher(AsyncClient[Publisher]):
         self._waiting: OrderedDict[asyncio.Future[Receipt], Callable[[], Future[Receipt]]] = OrderedDict()
         # Finished publishes, as the caller's future and the core's. Only this is shared between threads.
         self._ended: deque[tuple[asyncio.Future[Receipt], Future[Receipt]]] = deque()
+        self._failures: dict[asyncio.Task[Any], RmqclusterError] = {}  # the last one of each task that may be unread
+        self._unread = UnreadFailures(name)
 
     @property
     def is_ready(self) -> bool:
@@ -88,6 +95,25 @@ class AsyncPublisher(AsyncClient[Publisher]):
         A call that is cancelled while it waits for earlier confirms (`in_flight`) sends nothing. If it is cancelled
         later, its message is still tried until `timeout`, and a failure is logged.
         """
+        try:
+            return await self._publish(exchange, routing_key, body, properties, timeout, mandatory=mandatory)
+        except RmqclusterError as error:
+            if task := asyncio.current_task():
+                if task not in self._failures:
+                    task.add_done_callback(self._on_task_end)
+                self._failures[task] = error
+            raise
+
+    async def _publish(
+        self,
+        exchange: str,
+        routing_key: str,
+        body: bytes | str,
+        properties: pika.BasicProperties | None,
+        timeout: float,
+        *,
+        mandatory: bool,
+    ) -> Receipt:
         core = self._opened()
         loop = asyncio.get_running_loop()
         outcome: asyncio.Future[Receipt] = loop.create_future()
@@ -115,14 +141,33 @@ class AsyncPublisher(AsyncClient[Publisher]):
         """Stop accepting messages, wait for the pending confirms and disconnect, as `Publisher.close` does.
 
         Calls of `publish` that are still waiting because of `in_flight` raise `Closed`, and send nothing. Closing
-        continues if the call is cancelled, and a second call waits for the first.
+        continues if the call is cancelled, and a second call waits for the first. If a failed publish has ended a task
+        that nobody has awaited, this raises the first such failure.
         """
         for outcome in list(self._waiting):
             self._turn_away(outcome, Closed(f"this {self._name} is closed"))
         await self._close(timeout)
+        for _ in range(3):  # The last failures are passed on, their tasks end, and those who await them read that.
+            await asyncio.sleep(0)
+        for task in list(self._failures):
+            self._give_up(task)
+        self._unread.report()
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with closing_after(kind):
+            await self.close()
+
+    def _on_task_end(self, task: "asyncio.Task[Any]") -> None:
+        """Give the program some time to read the exception of a task in which a publish has failed."""
+        if _unread_exception(task):
+            task.get_loop().call_later(READ_SECONDS, self._give_up, task)
+        else:
+            self._failures.pop(task, None)
+
+    def _give_up(self, task: "asyncio.Task[Any]") -> None:
+        if (error := self._failures.pop(task, None)) and _unread_exception(task) is error:
+            task.exception()  # or asyncio would log it again
+            self._unread.note(error)
 
     def _turn_away(self, outcome: asyncio.Future[Receipt], error: Exception) -> None:
         """Fail a call with `error`, if it is still waiting for room."""
@@ -155,3 +200,8 @@ class AsyncPublisher(AsyncClient[Publisher]):
             outcome, send = self._waiting.popitem(last=False)
             if not outcome.cancelled():
                 self._watch(outcome, send())
+
+
+def _unread_exception(task: "asyncio.Task[Any]") -> BaseException | None:
+    """Return the exception that has ended a task, unless it was retrieved. asyncio has no public way for that."""
+    return getattr(task, "_exception", None) if getattr(task, "_log_traceback", False) else None

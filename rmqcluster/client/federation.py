@@ -26,6 +26,7 @@ from rmqcluster.client.publisher import TIMEOUT_SECONDS, TRY_HEADER, Publisher, 
 from rmqcluster.client.server import Server
 from rmqcluster.client.servers import Servers, configured
 from rmqcluster.client.topology import suppress_missing, through_any
+from rmqcluster.client.unread import UnreadFailures, closing_after
 from rmqcluster.errors import ConfigurationError
 
 UNSENT_SECONDS = 1.0  # how long a message waits for a connection to one server, before another is tried
@@ -85,6 +86,7 @@ class Federation:
         """Set up the state that belongs to one process. A forked child calls this again, to start afresh."""
         # Each pending message takes one unit. Every publisher has as many, so none of them ever blocks.
         self._room = threading.Semaphore(self._in_flight)
+        self._unread = UnreadFailures(self._name)
 
     def connected(self) -> dict[Server, bool]:
         """Return, for each server, whether there is a connection for publishing to it now."""
@@ -113,7 +115,7 @@ class Federation:
         if self._closed:
             self._room.release()
             raise Closed("this federation is closed")
-        message = _Message(exchange, routing_key, content, properties, ends_at, PublishFuture())
+        message = _Message(exchange, routing_key, content, properties, ends_at, PublishFuture(self._unread))
         self._try(message, random.choice(self._next_candidates()), frozenset())
         return message.outcome
 
@@ -178,21 +180,25 @@ class Federation:
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Stop accepting messages, wait up to `timeout` seconds for the pending publishes, and disconnect.
 
-        A consumer that `consume` has returned has to be closed separately.
+        It raises an unread failure, as `Publisher.close` does. A consumer that `consume` has returned has to be closed
+        separately.
         """
         ends_at = time.monotonic() + timeout
         self._closed = True
         for _ in range(self._in_flight):  # Once all the room has been acquired, no message is pending.
             self._room.acquire(timeout=max(0.0, ends_at - time.monotonic()))
+        self._unread.expire()
         for publisher in self._publishers.values():
             publisher.close(max(0.1, ends_at - time.monotonic()))
         self._room.release(self._in_flight)  # Wake the threads that wait in `publish`, so that they raise `Closed`.
+        self._unread.report()
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with closing_after(kind):
+            self.close()
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from typing import Any, Protocol, TypeVar
 from weakref import WeakValueDictionary
 
 from rmqcluster.client.errors import Forked
+from rmqcluster.client.unread import UnreadFailures
 
 log = logging.getLogger("rmqcluster.client")
 
@@ -43,26 +44,52 @@ _fork_handlers: WeakValueDictionary[tuple[int, Callable[..., None]], object] = W
 class PublishFuture(Future[T]):
     """The future of one publish, for which the process waits at exit.
 
-    In a forked child it would never complete, so waiting for it there raises `Forked`.
+    Its failure is among `unread` until the program reads it, adds a callback or cancels it. In a forked child it would
+    never complete, so waiting for it there raises `Forked`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, unread: UnreadFailures | None) -> None:
         super().__init__()
         self._pid = os.getpid()
+        self._unread = unread
+        self._readers = 0  # the waiting threads and the callbacks
         _pending.add(self)
-        self.add_done_callback(untrack)
+        super().add_done_callback(untrack)
 
     def result(self, timeout: float | None = None) -> T:
-        self._check_process()
-        return super().result(timeout)
+        self.exception(timeout)
+        return super().result()
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        self._check_process()
-        return super().exception(timeout)
-
-    def _check_process(self) -> None:
         if self._pid != os.getpid() and not self.done():
             raise Forked("this message was published before the fork; wait for its outcome in the parent process")
+        self._readers += 1
+        try:
+            error = super().exception(timeout)
+        finally:
+            self._readers -= 1
+        if error is not None:
+            self._mark_read()
+        return error
+
+    def add_done_callback(self, fn: Callable[[Future[T]], object]) -> None:
+        self._readers += 1
+        super().add_done_callback(fn)
+        self._mark_read()
+
+    def cancel(self) -> bool:
+        is_cancelled = super().cancel()
+        self._mark_read()
+        return is_cancelled
+
+    def set_exception(self, exception: BaseException | None) -> None:
+        if self._unread is not None and exception is not None and not self._readers:
+            self._unread.add(self, exception)
+        super().set_exception(exception)
+
+    def _mark_read(self) -> None:
+        if self._unread is not None:
+            self._unread.forget(self)
 
 
 def untrack(future: Future[Any]) -> None:
@@ -126,7 +153,7 @@ class _ExitFlush:
         if unconfirmed:
             log.warning(
                 "the process exits with %d unconfirmed message(s), which may be lost; "
-                "call close() and check the outcome of each publish before exiting",
+                "check the outcome of each publish, and call close() before exiting",
                 unconfirmed,
             )
 

@@ -33,6 +33,7 @@ from rmqcluster.client.refusals import REPLIES as REPLIES
 from rmqcluster.client.refusals import Objection, as_text, objection_in, why_invalid
 from rmqcluster.client.server import DEFAULT_TIMEOUTS, Server
 from rmqcluster.client.servers import SILENCE_SECONDS, Servers, configured
+from rmqcluster.client.unread import UnreadFailures, closing_after
 
 PERSISTENT = 2  # AMQP's delivery mode
 TIMEOUT_SECONDS = 30.0
@@ -83,6 +84,7 @@ class Publisher:
         unsent_seconds: float = math.inf,
         name: str = "publisher",
         on_reply: Callable[[pika.BasicProperties, bytes], object] | None = None,
+        best_effort: bool = False,
     ) -> None:
         """Start connecting in the background.
 
@@ -92,10 +94,12 @@ class Publisher:
         - `name` is the connection's name, in logs and on the broker.
         - `on_reply` is called with the properties and body of each reply to a message whose `reply_to` is
           `amq.rabbitmq.reply-to`. It runs on the connection's thread. Outstanding replies are lost with the connection.
+        - `best_effort` is for messages that may get lost: a failure that nobody reads is neither logged nor raised.
         """
         self._servers = servers or configured()
         self._name = name
         self._on_reply = on_reply
+        self._is_best_effort = best_effort
         self._in_flight = in_flight
         self._unsent_seconds = unsent_seconds
         self._closed = False
@@ -106,6 +110,7 @@ class Publisher:
     def _reset(self) -> None:
         """Set up the state that belongs to one process. A forked child calls this again, to start afresh."""
         self._room = Semaphore(self._in_flight)  # each message takes one unit, until it has an outcome
+        self._unread = UnreadFailures(self._name)
         self._connecting = Lock()
         self._started: Connection | None = None  # None in a forked child, until its first use
         self._new: deque[Outgoing] = deque()  # the only collection that `publish` shares with the connection's thread
@@ -179,7 +184,7 @@ class Publisher:
         if not has_room:
             raise no_room(timeout)
         properties.delivery_mode = properties.delivery_mode or PERSISTENT
-        future: Future[Receipt] = PublishFuture()
+        future: Future[Receipt] = PublishFuture(None if self._is_best_effort else self._unread)
         send_by = min(ends_at, time.monotonic() + self._unsent_seconds)
         self._new.append(Outgoing(exchange, routing_key, content, properties, ends_at, future, send_by, mandatory))
         self._wake()
@@ -192,11 +197,15 @@ class Publisher:
         """Stop accepting messages, wait up to `timeout` seconds for the pending confirms, and disconnect.
 
         Messages that are still pending then fail as they would at their timeout, usually as `Unknown` or `Unsent`.
+
+        Raises the first failure whose future the program has not read. Only that of a message which was still pending
+        may be read afterwards.
         """
         self._closed = True
         ends_at = time.monotonic() + timeout
         for _ in range(self._in_flight):  # Once all the room has been acquired, no message is pending.
             self._room.acquire(timeout=max(0.0, ends_at - time.monotonic()))
+        self._unread.expire()
         if self._started is not None:
             self._started.close(max(0.1, ends_at - time.monotonic()))
         for message in self._sent.copy().values():
@@ -204,12 +213,14 @@ class Publisher:
         for message in (*self._new, *self._waiting, *self._sent.values()):
             self._fail(message, "the publisher was closed before an answer came")
         self._room.release(self._in_flight)  # Wake the threads that wait in `publish`, so that they raise `Closed`.
+        self._unread.report()
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with closing_after(kind):
+            self.close()
 
     # ---- The methods below run on the connection's thread. Only `close` also calls `_fail` on its caller's. ----
 
@@ -418,6 +429,7 @@ class Publisher:
             message.ended = True
             self._room.release()
             settle(message.future, outcome)
+            del message.future  # It shows only now whether the program has dropped that.
 
 
 def no_room(timeout: float) -> Full:

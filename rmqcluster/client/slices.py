@@ -34,6 +34,7 @@ from rmqcluster.client.publisher import TIMEOUT_SECONDS, Publisher, Receipt, ide
 from rmqcluster.client.refusals import as_text
 from rmqcluster.client.servers import BusSettings, Servers, configured, configured_bus
 from rmqcluster.client.topology import messages_in, suppress_missing, through_any
+from rmqcluster.client.unread import UnreadFailures
 from rmqcluster.errors import ConfigurationError
 
 SLICES_MAX = 100
@@ -117,6 +118,7 @@ class Slices:
     def _reset(self) -> None:
         """Set up the state that belongs to one process. A forked child calls this again, to start afresh."""
         self._room = threading.Semaphore(self._in_flight)  # each message takes one unit, until it has an outcome
+        self._unread = UnreadFailures(self.name)
         self._is_over = threading.Event()  # ends the thread that watches the deadlines
         self._lock = threading.Lock()  # guards the two attributes below, `_stopped` and `_closed`
         self._lines: dict[str, deque[_Message]] = {}  # each key's unconfirmed messages; only the first is in flight
@@ -175,7 +177,7 @@ class Slices:
             if self._publisher is None:
                 self._publisher = Publisher(self._servers, in_flight=self._in_flight, name=self.name)
                 threading.Thread(target=self._watch_deadlines, name=f"rmqcluster {self.name}", daemon=True).start()
-            message = _Message(key, number, body, properties, ends_at, PublishFuture())
+            message = _Message(key, number, body, properties, ends_at, PublishFuture(self._unread))
             is_stopped = key in self._stopped
             is_first = key not in self._lines
             if not is_stopped:
@@ -257,17 +259,20 @@ class Slices:
     def close(self, timeout: float = TIMEOUT_SECONDS) -> None:
         """Stop accepting messages, and wait up to `timeout` seconds for those that are unconfirmed or not yet sent.
 
-        A consumer that `consume` has returned has to be closed separately.
+        It raises an unread failure, as `Publisher.close` does. A consumer that `consume` has returned has to be closed
+        separately.
         """
         ends_at = time.monotonic() + timeout
         with self._lock:
             self._closed = True
         for _ in range(self._in_flight):  # Once all the room has been acquired, no message is pending.
             self._room.acquire(timeout=max(0.0, ends_at - time.monotonic()))
+        self._unread.expire()
         if self._publisher is not None:
             self._publisher.close(max(0.1, ends_at - time.monotonic()))
         self._room.release(self._in_flight)  # Wake the threads that wait in `publish`, so that they raise `Closed`.
         self._is_over.set()
+        self._unread.report()
 
 
 def _cut_late(line: deque[_Message], now: float) -> list[_Message]:

@@ -230,7 +230,7 @@ class Tasks:
 
     def outcome(self, task: str) -> TaskOutcome:
         """Return the task's current state, and its output or error if it has ended. This does not wait."""
-        return self._pool.run(records.outcome(submit_now(task)))
+        return transactions.held_outcome(task) or self._pool.run(records.outcome(submit_now(task)))
 
     def cancel(self, task: str) -> None:
         """Ask the scheduler to cancel the task, which normally takes less than a second. This does not wait for it.

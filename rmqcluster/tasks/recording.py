@@ -85,7 +85,7 @@ class Recording:
             check_same_zone(option, naive, naive.replace(tzinfo=UTC))  # the zone of the stack's PostgreSQL
         batch = drive(batch_of(call.submission, call.payloads), lambda _: None)
         if connections := transactions.open_transactions(call.on_commit):
-            transactions.CommitSender().defer(batch, partial(self._store, call.function), connections, call.on_commit)
+            transactions.CommitSender().defer(batch, partial(self._store, call.function), connections)
             return list(batch.ids)
         return self._store(call.function, batch, {})
 
@@ -122,6 +122,8 @@ class Recording:
         return matches[0]
 
     def outcome(self, given: str) -> TaskOutcome:
+        if held := transactions.held_outcome(given):
+            return held
         task = self.find(given)
         if (failure := task._failure) is None:
             return TaskOutcome(task.id, task.state, task._output, "")

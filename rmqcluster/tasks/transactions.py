@@ -22,6 +22,8 @@ from weakref import WeakKeyDictionary, WeakValueDictionary, finalize
 from rmqcluster.base.retry import Retry
 from rmqcluster.errors import ConfigurationError, OperationRefused
 from rmqcluster.tasks.errors import DatabaseUnavailable
+from rmqcluster.tasks.model import State
+from rmqcluster.tasks.outcomes import TaskOutcome
 
 if TYPE_CHECKING:  # Django's backend imports this on workers too, which may have no database driver
     from rmqcluster.tasks.storage.submit import TaskBatch
@@ -100,7 +102,7 @@ class CommitSender:
         if not aliases:
             _warn_of_missing_outbox()
             destination.store(batch.only([]) if connections else batch, {})
-            self.defer(batch, destination.store, connections, on_commit)
+            self.defer(batch, destination.store, connections)
             return
         try:
             with self._sparing():
@@ -112,14 +114,13 @@ class CommitSender:
         self._keep(batch, aliases)
         if not manual:  # Django has no hook for a commit by hand, so such a batch is left to the workers.
             forward = partial(self._forward, batch, destination, aliases)
-            self.defer(batch, destination.store, connections, on_commit, forward)
+            self.defer(batch, destination.store, connections, forward)
 
     def defer(
         self,
         batch: "TaskBatch",
         store: Store,
         connections: list[Any],
-        on_commit: bool | None,
         forward: Callable[[Callable[[], None]], None] | None = None,
     ) -> None:
         """Arrange for the batch to be stored once all these Django connections have committed.
@@ -129,7 +130,7 @@ class CommitSender:
         if not connections or not batch.ids:
             return
         aliases = [connection.alias for connection in connections]
-        may_go_early = not on_commit or any(map(_is_test_case, connections))
+        may_go_early = any(map(_is_test_case, connections))
         waiting = _WaitingBatch(batch, store, aliases, forward, may_go_early=may_go_early)
         _waiting.update(dict.fromkeys(batch.ids, waiting))
         for connection in connections:
@@ -418,6 +419,11 @@ def held_batch(task: str) -> "TaskBatch | None":
     return waiting.batch if waiting is not None and waiting.is_held else None
 
 
+def held_outcome(task: str) -> TaskOutcome | None:
+    """Return the outcome of a task that nothing but a commit may submit, and otherwise None."""
+    return None if held_batch(task) is None else TaskOutcome(_digits(task), State.WAITING, b"", "")
+
+
 def cancel_if_waiting(task: str, by: str) -> bool:
     """Cancel a task that is waiting for a commit. Return False if it is not waiting for one."""
     waiting = _waiting.get(digits := _digits(task))
@@ -425,11 +431,10 @@ def cancel_if_waiting(task: str, by: str) -> bool:
 
 
 def submit_now(task: str) -> str:
-    """Submit the task at once if it is waiting for a commit, and return the id unchanged.
+    """Submit the task at once if it waits only for commit hooks or for a `TestCase`, and return the id unchanged.
 
-    A caller that asks about its task inside the transaction would otherwise wait for its own commit. The other tasks of
-    the same `map` are submitted with it. Raises OperationRefused if the caller has demanded `on_commit=True`, because a
-    rollback could then no longer drop the task.
+    The other tasks of the same `map` are submitted with it. Raises OperationRefused while its transaction is open: the
+    caller would wait for its own commit, and a rollback has to be able to drop the task.
     """
     if _waiting and (waiting := _waiting.get(_digits(task))) is not None:
         if waiting.is_held:

@@ -76,7 +76,7 @@ def test_a_publish_without_an_answer_is_sent_elsewhere(monkeypatch: pytest.Monke
     """A member may wait without end for a queue's leader that hangs, and goes on sending heartbeats."""
     connection, channel = MagicMock(is_blocked=False, delayed_at=0.0), MagicMock(is_open=True)
     monkeypatch.setattr(publishing, "Connection", lambda *_, **__: connection)
-    publisher = Publisher(Servers([Server("127.0.0.1")]))
+    publisher = Publisher(Servers([Server("127.0.0.1")]), best_effort=True)
     publisher.publish("", "q", b"x")
     publisher.opened(channel)
     publisher.tick()
@@ -96,7 +96,7 @@ def test_a_nack_right_after_a_loss_replaces_the_channel(monkeypatch: pytest.Monk
     """On 3.10 a channel that was opened during an election nacks for good. It is closed once all has its answer."""
     channel = MagicMock(is_open=True)
     monkeypatch.setattr(publishing, "Connection", lambda *_, **__: MagicMock(is_blocked=False))
-    publisher = Publisher(Servers([Server("127.0.0.1")]))
+    publisher = Publisher(Servers([Server("127.0.0.1")]), best_effort=True)
     for _ in range(2):
         publisher.publish("", "q", b"x")
     if after_a_loss:
@@ -129,7 +129,7 @@ def test_a_text_that_cannot_be_encoded_takes_no_room(servers: Servers) -> None:
         for _ in range(2):
             with pytest.raises(UnicodeEncodeError):
                 publisher.publish("", "q", "\udc80", timeout=0.5)
-        publisher.publish("", "q", b"x", timeout=0.1)
+        assert isinstance(publisher.publish("", "q", b"x", timeout=0.1).exception(), Unsent)
 
 
 def test_a_message_behind_others_of_its_key_has_its_own_deadline(
@@ -155,7 +155,8 @@ def test_a_federation_that_closes_waits_for_what_is_under_way(servers: Servers) 
     """Whatever becomes of it on one server, another one may still take it."""
     federation = Federation(servers)
     sent = federation.publish("", "q", b"x", timeout=2.5)
-    federation.close(ENDLESS_SECONDS)
+    with pytest.raises(Unsent):
+        federation.close(ENDLESS_SECONDS)
     assert isinstance(sent.exception(0), Unsent)
     with pytest.raises(Closed):
         federation.publish("", "q", b"x")
@@ -232,7 +233,7 @@ def test_a_message_that_waits_behind_its_key_keeps_its_own_id(servers: Servers) 
     """Also if the caller uses the properties again."""
     properties = pika.BasicProperties(message_id="second")
     with closing(Slices("orders", 2, servers)) as slices:
-        slices.publish("key", b"x", timeout=2)
+        slices.publish("key", b"x", timeout=2).cancel()
         future = slices.publish("key", b"x", properties, timeout=0.1)
         properties.message_id = "third"
         assert future.exception(PATIENCE_SECONDS).message_id == "second"

@@ -386,9 +386,9 @@ async def test_a_full_window_ends_by_the_deadline_or_with_close(caplog):
             await publisher.publish("e", "k", "\udc80")
         assert broker_of(publisher).sent() == [b"1", b"2"]
         cancelled.cancel()
+        outcomes = asyncio.gather(sent, waiting, return_exceptions=True)
         await publisher.close(0)
-    await asyncio.wait([sent, waiting])  # each task needs a turn of the loop to end
-    assert [type(one.exception()) for one in (sent, waiting)] == [Unknown, Closed]
+    assert list(map(type, await outcomes)) == [Unknown, Closed]
     assert "a publish failed after it was cancelled" in caplog.text
     with pytest.raises(Closed):
         await publisher.publish("e", "k", "5")

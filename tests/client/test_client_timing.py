@@ -86,7 +86,7 @@ class Rig:
         self.connection.has_read.return_value = False
         monkeypatch.setattr(publishing, "Connection", lambda *_, **__: self.connection)
         monkeypatch.setattr(publishing, "time", SimpleNamespace(monotonic=lambda: self.now))
-        self.publisher = Publisher(Servers([Server("127.0.0.1")]))
+        self.publisher = Publisher(Servers([Server("127.0.0.1")]), best_effort=True)
         self.publisher.opened(self.channel)
 
     def publish(self, body=b"x", timeout=300):

@@ -77,7 +77,7 @@ def test_a_shovel_rests_while_the_site_is_closed(broker, protocol, login):
     with broker.channel() as channel:
         fill(channel, source, "classic", 1)
         fill(channel, target, "classic", 0)
-    parameter = "rabbit_runtime_parameters:parse_set(V, <<\"shovel\">>, Q, Json, none)"
+    parameter = 'rabbit_runtime_parameters:parse_set(V, <<"shovel">>, Q, Json, none)'
     assert broker.value(f"{parameter} =:= ok", V=VHOST, Q=source, Json=json.dumps(ends))
     try:
         broker.shows(1, lambda: waiting(broker, target))

@@ -5,6 +5,7 @@ import gc
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -19,7 +20,6 @@ from rmqcluster.tasks import (
     ConfigurationError,
     DatabaseUnavailable,
     OperationRefused,
-    StillRunning,
     Tasks,
     WrongArgument,
     transactions,
@@ -277,12 +277,22 @@ def test_the_client_waits_for_the_commit_by_default(stored, database, unmigrated
                 tasks.submit(add, 1, **{key: "b"})
         awaited, held, many = tasks.submit(add, 2), tasks.submit(add, 2, on_commit=True), tasks.map(add, [3, 4])
         assert stored() == at_once
-        with pytest.raises(StillRunning):
-            tasks.result(awaited, 0)
-        with pytest.raises(OperationRefused, match="only when its transaction commits"):
-            tasks.result(held, 0)
-        assert stored() == [*at_once, awaited]
+        assert tasks.outcome(awaited).state == tasks.outcome(held).state == "waiting"
     assert stored() == [*at_once, awaited, held, *many]
+
+
+@pytest.mark.parametrize("is_double", [False, True])
+@pytest.mark.parametrize("on_commit", [None, True])
+def test_no_question_keeps_a_rollback_from_dropping_a_task(stored, database, unmigrated, is_double, on_commit):
+    with FakeTasks() if is_double else Tasks(database.url) as tasks, transaction.atomic():
+        task = tasks.submit(add, 2, on_commit=on_commit)
+        assert tasks.outcome(task).state == "waiting"
+        questions = [partial(tasks.result, task, 0), partial(tasks.wait, task, 0), partial(tasks.gather, [task], 0)]
+        for question in questions + ([] if is_double else [partial(tasks.look, task), partial(tasks.explain, task)]):
+            with pytest.raises(OperationRefused, match="only when its transaction commits"):
+                question()
+        transaction.set_rollback(True)
+    assert (tasks.submitted if is_double else stored()) == []
 
 
 def test_in_a_test_case_only_an_explicit_option_waits_for_the_commit(stored):

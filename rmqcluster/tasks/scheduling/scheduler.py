@@ -132,7 +132,7 @@ class Scheduler:
             log.info("this scheduler leads now")
             with ExitStack() as cleanup:
                 self._arrived = queue.SimpleQueue()
-                publisher = Publisher(self._servers, in_flight=10_000, name="scheduler")
+                publisher = Publisher(self._servers, in_flight=10_000, name="scheduler", best_effort=True)
                 cleanup.callback(publisher.close, CLOSE_SECONDS)
                 consumers: dict[str, Consumer] = {}
                 for name in (INBOX, DEAD):

@@ -126,7 +126,7 @@ class Worker:
             environment=settings.environment,
             in_place=settings.in_place,
         )
-        self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply)
+        self._publisher = Publisher(servers, name=f"worker {self._name}", on_reply=self._on_reply, best_effort=True)
 
     def stop(self) -> None:
         """Take no more tasks, give back those that have not started, and let the others go on for `stop_seconds`."""

@@ -147,9 +147,9 @@ class TwoSites(World):
         terms = sum("term-" in name for name in self.place.share)
 
         def promote() -> None:
-            if takers and sum("term-" in name for name in self.place.share) > terms and not process.is_dead:
-                if process.cluster.role == "leaving":
-                    self.type("promote", takers.pop(), waits=True)
+            is_released = sum("term-" in name for name in self.place.share) > terms
+            if takers and is_released and not process.is_dead and process.cluster.role == "leaving":
+                self.type("promote", takers.pop(), waits=True)
 
         self.while_waiting = promote
         try:
