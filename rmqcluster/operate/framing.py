@@ -14,7 +14,7 @@ import struct
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import IO, TYPE_CHECKING, Any
 
 from rmqcluster.base.process.streams import CHUNK_BYTES, Piped
@@ -89,14 +89,13 @@ class Conversation:
 
     @contextmanager
     def _killing_on_error(self) -> Iterator[None]:
-        try:
-            yield
-        except CommandFailed as error:
-            self._chunks.close()
-            raise BrokerUnavailable(str(error)) from error  # callers take CommandFailed for a refusal by RabbitMQ
-        except BaseException:
-            self._chunks.close()
-            raise
+        with ExitStack() as on_error:
+            on_error.callback(self._chunks.close)
+            try:
+                yield
+            except CommandFailed as error:
+                raise BrokerUnavailable(str(error)) from error  # callers take CommandFailed for a refusal by RabbitMQ
+            on_error.pop_all()
 
 
 def exchange(program: Piped, document: Mapping[str, Any], operator: "Operator") -> dict[str, Any]:

@@ -162,8 +162,7 @@ def roll_out(
                 secret_history = replaced_secrets.read(inside.engine, prepared, platform.observe())
                 to_confirm = taken_over.warnings(inside.engine, prepared, is_reclaiming=options.reclaim_volumes)
             returning = _about_returning(secret_history.returning, dotenv) if secret_history.returning else ()
-            held_back = _about_held_back(stack_project.held_back_services)
-            plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm, *returning, *held_back))
+            plan = replace(plan, warnings=(*plan.warnings, *notes, *to_confirm, *returning, *_held_back(stack_project)))
             if plan.steps and not options.as_json:
                 plan = replace(plan, afterwards=(*plan.afterwards, *deployment.about_images(prepared, inside.engine)))
             if options.shows_offers:
@@ -246,7 +245,9 @@ def agree_to_returning(names: Sequence[str], options: PlanOptions) -> None:
     confirm(Question(f"Put back what was rotated out ({', '.join(names)})?", refusal), RunOptions(yes=options.yes))
 
 
-def _about_held_back(services: list[str]) -> tuple[str, ...]:
+def _held_back(stack_project: Project) -> tuple[str, ...]:
+    """Return the warning about the user's services that a mark in the directory keeps from being deployed."""
+    services = stack_project.held_back_services
     warning = f"{', '.join(services)} will not run until this site has been promoted, or its restore has ended"
     return (warning,) if services else ()
 
