@@ -97,6 +97,8 @@ def test_every_publish_says_what_became_of_it(formed: Cluster) -> None:
             gone = publisher.publish("no such exchange", "", b"x")
             if not isinstance(nacked.exception(PATIENCE_SECONDS), Unknown):
                 break
+            returned.cancel()
+            gone.cancel()
         assert type(nacked.exception()) is Nacked
         assert type(returned.exception(PATIENCE_SECONDS)) is Returned
         assert isinstance(gone.exception(PATIENCE_SECONDS), Returned)
@@ -144,7 +146,7 @@ def test_a_return_is_matched_with_its_own_message(formed: Cluster) -> None:
     properties = pika.BasicProperties(message_id=b"1")
     with Publisher(formed.servers()) as publisher:
         routed, unrouted = (publisher.publish("", key, b"x", properties) for key in (QUEUE, "nowhere"))
-    assert (routed.exception(), type(unrouted.exception())) == (None, Returned)
+        assert (routed.exception(), type(unrouted.exception())) == (None, Returned)
 
 
 def test_a_header_that_cannot_be_decoded_ends_no_connection(formed: Cluster) -> None:

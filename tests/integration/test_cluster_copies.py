@@ -84,4 +84,4 @@ def test_a_return_is_told_apart_by_its_headers(formed, servers):
             publisher.publish(WAITING, "", b"x", pika.BasicProperties(message_id="7", headers={"shop": shop}))
             for shop in shops
         ]
-    assert [future.exception() is None for future in futures] == [shop == "north" for shop in shops]
+        assert [future.exception() is None for future in futures] == [shop == "north" for shop in shops]

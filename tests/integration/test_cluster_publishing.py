@@ -287,4 +287,15 @@ def test_many_refusals_do_not_use_up_the_time_of_the_others(servers, queue):
     with Publisher(servers) as publisher:
         exchanges = [queue if number % 2 else f"app1.missing{number}" for number in range(140)]
         futures = [publisher.publish(exchange, "", b"x") for exchange in exchanges]
-    assert [type(future.exception()) for future in futures] == [Returned, type(None)] * 70
+        assert [type(future.exception()) for future in futures] == [Returned, type(None)] * 70
+
+
+def test_failures_that_nobody_reads_are_raised_when_the_block_ends(servers, queue, caplog):
+    def publish():
+        with Publisher(servers) as publisher:
+            for exchange in [queue, *["app1.mistyped"] * 5]:
+                publisher.publish(exchange, "", b"x")
+
+    with pytest.raises(Returned, match="5 failed message"):
+        publish()
+    assert caplog.text.count("nobody has read its outcome") == 5
