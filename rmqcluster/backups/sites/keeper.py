@@ -119,7 +119,7 @@ class SiteKeeper:
         finally:  # A gate that has closed stays so, and one that cannot be told must open.
             if reading.is_asking:
                 self._site.ask("admit", None)
-        if view.tenure.holder in running.own_ids and not state.asks:
+        if view.tenure.holder in ("", *running.own_ids) and not state.asks:  # even before its first point
             state = gate.become(self._site, state, SiteRole.SERVING, asks=True)
         if view.tenure.terms or any(point.cluster_id not in running.own_ids for point in view.tenure.points):
             with suppress(RmqclusterError):  # The point names a database that is away.

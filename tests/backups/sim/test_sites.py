@@ -84,6 +84,15 @@ def test_a_lost_site_returns_closed_and_sends_on_just_what_its_last_point_lacks(
     assert not [name for name in world.place.share if "remainder" in name or "received" in name]
 
 
+def test_a_site_asks_after_a_start_even_if_it_has_made_only_one_point():
+    with TwoSites().patched() as world:
+        world.run(5)
+        world.cut_power(world.shop)
+        world.power_on(world.shop)
+
+        assert (len(points(world)), world.shop.admits_applications) == (1, False)
+
+
 def test_a_site_that_a_cold_restore_has_replaced_closes_and_sends_on_what_came_after_that_point(world):
     world.stop("spare")
     world.spare.site = {}
