@@ -31,5 +31,5 @@ empty(Role) ->
         end
     end,
     ['rmqcluster_site':in_role(Role, fun() -> Empty(Queue) end)
-        || Queue <- rabbit_amqqueue:list(), amqqueue:get_exclusive_owner(Queue) =:= none],
+        || Queue <- rmqcluster_queue_records:up(), amqqueue:get_exclusive_owner(Queue) =:= none],
     null.
