@@ -61,6 +61,7 @@ class ReplayLogKeeper:
             if not self._settings.replay_hours:
                 delete(files.directory.parent)
                 return replay_log.ROUND_SECONDS
+            self._watch_for_logs()  # before the look, or a log that begins just after that would be missed
             self._look(files, is_linking=REPLAY_LOG.works_on(o.broker.version))
             self._await_new_log()
         except OSError as error:
@@ -115,11 +116,13 @@ class ReplayLogKeeper:
             files.set_clock(moment)
         return moment
 
-    def _await_new_log(self) -> None:
-        """Wait until RabbitMQ begins a log, or until the next look. Under load, a log may last less than that."""
+    def _watch_for_logs(self) -> None:
         with suppress(OSError):  # The directory may not exist yet, and a host has only so many watches.
             self._events = syscalls.inotify_init() if self._events is None else self._events
             syscalls.inotify_watch_arrivals(self._events, self._system)
+
+    def _await_new_log(self) -> None:
+        """Wait until RabbitMQ begins a log, or until the next look. Under load, a log may last less than that."""
         waiting = select.poll()
         if self._events is not None:
             waiting.register(self._events, select.POLLIN)

@@ -184,7 +184,7 @@ def disturb(how):
         resource.prlimit(os.getppid(), resource.RLIMIT_NOFILE, (50, 50))
     else:
         os.kill(os.getppid(), signal.Signals[how])
-        time.sleep(0.1)
+        time.sleep(20 if how == "SIGKILL" else 0.1)  # Its result must not overtake the news of that end.
 
 
 @task

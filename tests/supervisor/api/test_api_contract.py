@@ -43,6 +43,7 @@ def described() -> Iterator[BaseSchema]:
     before, feed.STREAM_SECONDS = feed.STREAM_SECONDS, 0.01
     running = ApiServer(supervisor_settings())
     seen = snapshot(events=(Event("rabbit@a", "master", "moved", 850, 3, at=1.0, id="1-0"),))
+    seen = replace(seen, said=replace(seen.said, site_phase="serving"))
     seen = replace(seen, workload=replace(troubled(), unchecked=(NO_LINKS,)))
     witness = Witness(lambda node: (), print)
     running.attach(lambda: replace(seen, tick_at=time.monotonic()), Redis(), lookups(ask, ask), witness.answer)

@@ -41,7 +41,7 @@ class Rig:
         self.place, self.sent, self.queue = place, [], queue.SimpleQueue()
         self.connections, self.is_full, self.on_reply = 0, False, None
 
-    def publisher(self, servers, name, on_reply):
+    def publisher(self, servers, name, on_reply, best_effort):
         self.on_reply = on_reply
         return self
 
